@@ -175,7 +175,23 @@ for (const service of ['log', 'store'] as const) {
     for (const name of filesIn(archive)) FAULTS.deleted(path.join(archive, name));
     await t.rejects(lockArchive(archive), { kind: 'locked', message: /./ }, 'the lock outlasts its files');
     await untilHealed(subject, running, archive, revision);
+    const { damages } = running.archiver.metrics;
+    rmSync(archive, { recursive: true, force: true, maxRetries: 10 });
+    await untilHealed(subject, running, archive, await subject.write());
+    t.ok(running.archiver.metrics.damages > damages, 'the loss of the directory is counted');
     await running.stop();
+  });
+
+  test(`an archiver of the ${service} that is told to stop first replaces missing files`, async (t) => {
+    const subject = service === 'store' ? await storeSubject(t) : await logSubject(t);
+    const archive = path.join(subject.top, 'archive');
+    for (const kind of ['.part', '.backup']) {
+      const running = await startArchiver(t, subject, archive, 3_600_000);
+      const revision = await archiveChanges(subject, running, 2);
+      rmSync(path.join(archive, filesIn(archive).findLast((name) => name.endsWith(kind)) ?? ''));
+      await running.stop();
+      t.match(await checkPromises(t, subject, archive, kind), { exitCode: 0, revision });
+    }
   });
 }
 

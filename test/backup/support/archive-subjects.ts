@@ -92,6 +92,7 @@ export async function startArchiver(
   t: Test,
   { address }: Subject,
   archive: string,
+  maintenanceIntervalMs = 0,
 ): Promise<RunningArchiver> {
   const directory = new ArchiveDirectory(archive);
   await directory.create();
@@ -108,7 +109,7 @@ export async function startArchiver(
     ...options,
     client: createReplicaClient({ timeoutMs: 60_000, tls: null }),
     endpoints: [address],
-    maintenanceIntervalMs: 0,
+    maintenanceIntervalMs,
     openService: async (service) =>
       service === 'kvd/log' ? ARCHIVED_LOG : openArchivedStore(directory, { ...options, purgeWithinMs: 0 }),
   });

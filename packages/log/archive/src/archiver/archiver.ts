@@ -91,6 +91,8 @@ export class Archiver {
   #name = '';
   /** Aborts when the archiver has saved the log after it was told to stop, or has run out of time for that. */
   readonly #end = new AbortController();
+  /** Aborts the healing. It is the signal of `#end` for the last healing, after the archiver was told to stop. */
+  #healingSignal: AbortSignal;
   /** True once a replica has responded to this process. */
   #hasFoundSource = false;
   /** The latest base snapshot of the current recovery window. */
@@ -121,6 +123,7 @@ export class Archiver {
   private constructor(directory: ArchiveDirectory, options: ArchiverOptions) {
     this.#directory = directory;
     this.#options = options;
+    this.#healingSignal = options.signal;
     this.#sources = new SourceSelector(options.client, options.endpoints);
     this.#log = new LogWriter(directory, null, null, 0);
   }
@@ -149,7 +152,7 @@ export class Archiver {
       service,
       identity: { clusterId: this.#clusterId, service: name, name: this.#name },
       report,
-      signal: this.#options.signal,
+      signal: () => this.#healingSignal,
       refetch: (range) => this.#refetch(service, range),
     });
     await healer.open();
@@ -224,9 +227,16 @@ export class Archiver {
   async #saveAcknowledged(): Promise<void> {
     const { signal } = this.#end;
     const timer = setTimeout(() => this.#end.abort(), STOP_TIMEOUT_MS);
-    let outcome: FollowOutcome = 'interrupted';
+    const save = async (): Promise<FollowOutcome> => {
+      let result: FollowOutcome = 'interrupted';
+      while (result === 'interrupted' && !signal.aborted) result = await this.#followBestSource(signal);
+      return result;
+    };
+    let outcome: FollowOutcome;
     try {
-      while (outcome === 'interrupted' && !signal.aborted) outcome = await this.#followBestSource(signal);
+      outcome = await save();
+      if (outcome === 'saved') await this.#healBeforeStop();
+      if (outcome === 'saved' && this.#base === null) outcome = await save();
     } finally {
       clearTimeout(timer);
     }
@@ -236,6 +246,18 @@ export class Archiver {
         ? 'no replica responds'
         : `it has not caught up within ${STOP_TIMEOUT_MS / 1_000} s`;
     await this.#options.report('unsaved', { reason }, `the archive may lack the latest changes: ${reason}`);
+  }
+
+  /** The log is saved only if the files before it are still there. The cluster may be gone before the next start. */
+  async #healBeforeStop(): Promise<void> {
+    await this.#maintenance;
+    if (this.#binding === null) return;
+    const { healer } = this.#binding;
+    this.#healingSignal = this.#end.signal;
+    await this.#attemptEach(
+      [() => healer.repairMetadata(), () => this.#heal(healer), () => healer.tidy()],
+      this.#end.signal,
+    );
   }
 
   async #followBestSource(signal: AbortSignal): Promise<FollowOutcome> {
@@ -375,7 +397,11 @@ export class Archiver {
     signal: AbortSignal,
   ): Promise<void> {
     // The archive's own disk failed. Buffered entries stay in memory, and nothing more is read until it has free space.
-    if (isDiskError(error)) return this.#wait(`${this.#directory.path}: ${fsErrorReason(error)}`, signal);
+    if (isDiskError(error)) {
+      // If the whole directory was deleted, the healer fills a new one.
+      await this.#directory.create().catch(() => undefined);
+      return this.#wait(`${this.#directory.path}: ${fsErrorReason(error)}`, signal);
+    }
     this.#sources.recordFailure(address);
     if (error instanceof KvdError && error.code === 'KVD_COMPACTED' && this.#log.nextSlot !== null)
       this.#sources.recordLackedSlot(address, this.#log.nextSlot);
@@ -444,7 +470,7 @@ export class Archiver {
 
   /** Heals the archive, deletes expired files and merges small ones. A step that fails stops no other. */
   async #maintain({ healer }: Binding): Promise<void> {
-    const { keepMs, report, signal } = this.#options;
+    const { keepMs, signal } = this.#options;
     const steps = [
       () => healer.repairMetadata(),
       () => healer.scrub(),
@@ -466,6 +492,13 @@ export class Archiver {
       () => healer.tidy(),
       () => this.#saveProgress(),
     ];
+    await this.#attemptEach(steps, signal);
+    this.#lastMaintenanceMs = performance.now();
+    this.#maintenance = null;
+  }
+
+  async #attemptEach(steps: readonly (() => Promise<void>)[], signal: AbortSignal): Promise<void> {
+    const { report } = this.#options;
     for (const step of steps) {
       try {
         if (!signal.aborted) await step();
@@ -474,8 +507,6 @@ export class Archiver {
         if (!signal.aborted) await report('trouble', { reason }, `archive maintenance failed: ${reason}`);
       }
     }
-    this.#lastMaintenanceMs = performance.now();
-    this.#maintenance = null;
   }
 
   /** Has lost slots fetched again, and a new base snapshot taken if the end of the log still cannot be restored. */
@@ -496,11 +527,11 @@ export class Archiver {
 
   /** Returns false if no replica has the first slot. The stream has no `reader`, so the archive's position stays. */
   async #refetch({ purges }: Pick<ArchivedService, 'purges'>, range: SlotRange): Promise<boolean> {
-    const { client, signal } = this.#options;
+    const { client } = this.#options;
     const selection = await this.#sources.find(range.first, this.#clusterId);
     if (selection.type !== 'source' || selection.source.clusterId !== this.#clusterId) return false;
     const { address } = selection.source;
-    const stream = client.download(address, `/v1/log?from=${range.first}`, signal);
+    const stream = client.download(address, `/v1/log?from=${range.first}`, this.#healingSignal);
     try {
       await refetch(this.#directory, range, stream, async ({ slot, value }) => purges?.onEntry(slot, value));
       return true;

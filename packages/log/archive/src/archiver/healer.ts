@@ -36,8 +36,8 @@ export interface HealerPorts {
   readonly service: ArchivedService;
   readonly identity: NamedIdentity;
   readonly report: ReportArchiveEvent;
-  /** Aborts the reading of files. */
-  readonly signal: AbortSignal;
+  /** Returns the signal that aborts the reading of files. */
+  readonly signal: () => AbortSignal;
   /** Writes these slots to the archive. Returns false if no replica has them. */
   refetch(range: SlotRange): Promise<boolean>;
 }
@@ -89,6 +89,7 @@ export class Healer {
   /** Writes the files without data again, if they are damaged or missing. */
   async repairMetadata(): Promise<void> {
     const { identity, service } = this.ports;
+    await this.directory.create();
     const stored = await this.directory.identity().catch(() => null);
     if (
       stored?.clusterId !== identity.clusterId ||
@@ -155,7 +156,7 @@ export class Healer {
         if (!(await this.#hasDanglingLink(hole)) && (await this.ports.refetch(hole)))
           await report('repaired', { first, last }, `fetched the slots ${first} to ${last} again`);
       } catch (error) {
-        signal.throwIfAborted();
+        signal().throwIfAborted();
         const reason = fsErrorReason(error);
         await report('trouble', { reason }, `cannot fetch the slots ${first} to ${last} again: ${reason}`);
       }
@@ -205,7 +206,7 @@ export class Healer {
 
   #checks(): Promise<FileCheck[]> {
     const { service, identity, signal } = this.ports;
-    return fileChecksOf(new ArchiveDirectory(this.directory.path, signal), service, identity.clusterId);
+    return fileChecksOf(new ArchiveDirectory(this.directory.path, signal()), service, identity.clusterId);
   }
 
   #isKnown(name: string): boolean {
@@ -217,7 +218,7 @@ export class Healer {
     const modifiedMs = await this.directory.modifiedMs(name);
     if (modifiedMs === null) return false;
     const reason = (await damageOf(check))?.replace(`${name}: `, '');
-    this.ports.signal.throwIfAborted();
+    this.ports.signal().throwIfAborted();
     const wasKnown = this.#isKnown(name);
     this.#damaged = this.#damaged.filter((each) => each.name !== name);
     if (reason === undefined) return true;

@@ -281,7 +281,7 @@ export class EntryReader {
     if (index < commands.firstIndex && !maySkip)
       throw new KvdError(
         'KVD_COMPACTED',
-        `command ${index} is no longer in this replica's log, which begins at index ${commands.firstIndex}; the option retainBytes keeps more`,
+        `command ${index} is no longer in this replica's log, which begins at index ${commands.firstIndex}; the option retainBytes keeps more${this.state.metadata.gaps.all.length > 0 ? ', except what precedes a restore' : ''}`,
       );
     return index >= commands.firstIndex;
   }

@@ -26,6 +26,7 @@ import {
   inRestoreOrder,
   planRestore,
   type RecoveryTarget,
+  refuseDamagedBases,
   refuseLostEnd,
   type RestorePlan,
 } from './restore-plan.js';
@@ -227,6 +228,7 @@ async function replayToTarget(
 }> {
   for (;;) {
     const report = await readStoreArchive(directory);
+    refuseDamagedBases(report);
     const plan = planRestore(inRestoreOrder(report.logWindows, report.redactedWindows), target);
     if (target.revision === undefined && target.slot === undefined) refuseLostEnd(report, plan.window);
     const attemptPath = mkdtempSync(join(scratchPath, 'attempt-'));

@@ -73,6 +73,13 @@ export function planRestore(windows: readonly RecoveryWindow[], target: Recovery
   return { window, base };
 }
 
+/** @throws ArchiveError damaged: nothing can be restored, although the archive has a base backup */
+export function refuseDamagedBases({ windows, damagedFiles }: ArchiveReport): void {
+  const base = damagedFiles.findLast(({ name }) => name.startsWith('base-'));
+  if (windows.length === 0 && base !== undefined)
+    throw new ArchiveError('damaged', `the archive has no intact base backup: ${base.name}: ${base.reason}`);
+}
+
 /**
  * The latest point was asked for, so an earlier one is restored only if the operator names it.
  * @throws ArchiveError damaged: the archive has had slots after its last recovery window

@@ -52,7 +52,12 @@ export function metricsText(metrics: ArchiveMetrics): string {
   const { behindMs, revision, gaps, baseMs, isPurgeOutstanding, purgeOverdueMs, purgedThrough } = metrics;
   const lines = [
     ['behind_seconds', 'gauge', 'Age of the latest point in time that can be restored', behindMs / 1_000],
-    ['revision', 'gauge', 'The last revision that can be restored, or the last index of kvd/log', revision],
+    [
+      'revision',
+      'gauge',
+      'The last revision that can be restored, or the last index of kvd/log, as far as the archiver has checked its files',
+      revision,
+    ],
     ['gaps_total', 'counter', 'Gaps in the archived log since this process started', gaps],
     [
       'damages_total',

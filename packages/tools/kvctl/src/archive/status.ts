@@ -49,7 +49,7 @@ export async function printStatus(out: Output, path: string, depth: Depth): Prom
     ...own.lines,
     ...gaps.map(({ from, to, afterRevision, beforeRevision }) =>
       beforeRevision === null
-        ? `GAP: nothing after ${from} can be restored (after ${revisionName} ${afterRevision}) until archive run has taken a new base snapshot`
+        ? `GAP: nothing after ${from} can be restored (after ${revisionName} ${afterRevision}) until archive run has fetched the missing log, or taken a new base snapshot`
         : `GAP: nothing between ${from} and ${to} can be restored (after ${revisionName} ${afterRevision}, before ${beforeRevision})`,
     ),
     ...damagedFiles.map(({ name, reason }) => `DAMAGED: ${name}: ${reason.replace(`${name}: `, '')}`),

@@ -56,8 +56,11 @@ const TOKEN_FIELDS = {
 const TOKEN_SETTINGS = {
   ...TOKEN_FIELDS,
   read: arrayOf(string(), 'The prefixes that the token may read.'),
-  write: arrayOf(string(), 'The prefixes that the token may write.'),
-  erase: arrayOf(string(), 'The prefixes that the token may erase. Responses list them in `ranges`.'),
+  write: arrayOf(string(), 'The prefixes that the token may write. The empty prefix grants every key.'),
+  erase: arrayOf(
+    string(),
+    'The prefixes that the token may erase. The empty prefix grants every key. Responses list them in `ranges`.',
+  ),
   ends: integer('When the token expires, in ms since 1970. 0: never.'),
 };
 const TOKEN_REPORT = {
