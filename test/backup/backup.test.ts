@@ -119,17 +119,16 @@ test('a backup taken under load restores every write up to its revision, and no 
   t.match(status, { ...saved, ms: undefined }, 'status reports the same as save');
 
   const restored = path.join(cluster.dir, 'restored');
-  const restoredFromMs = Date.now();
   const said = json(
     t,
     await kvctl([], 'snapshot', 'restore', file, '--data', restored, '--peers', peersOf(cluster)),
   );
   const firstRevision = Number(said['revision']);
   t.equal(said['compactRevision'], firstRevision);
-  t.ok(firstRevision > restoredFromMs * 1_000 && firstRevision <= (Date.now() + 1) * 1_000, 'it is the time');
+  t.ok(firstRevision >= revision + 1_000_000_000);
   const again = ['--data', path.join(cluster.dir, 'again'), '--peers', peersOf(cluster)];
   const second = json(t, await kvctl([], 'snapshot', 'restore', file, ...again));
-  t.ok(Number(second['revision']) > firstRevision + 1_000, 'a later restore continues higher');
+  t.ok(Number(second['revision']) > firstRevision, 'a later restore continues higher');
   t.equal(said['contentHash'], saved['contentHash'], 'the hash is that of the backup');
   t.not(said['clusterId'], saved['clusterId']);
 

@@ -8,7 +8,6 @@ export { ReplicatedLog, STOPPING_REFUSAL } from './replicated-log.js';
 export type { LogEvent } from './log-events.js';
 export { rethrowAsInternalError } from './loop.js';
 export * from './recovery/evidence.js';
-export * from './recovery/first-position.js';
 export * from './recovery/log-analysis.js';
 export * from './requests/pending-request.js';
 export type * from './requests/scheduler.js';

@@ -14,7 +14,6 @@ import { crc32 } from 'node:zlib';
 import {
   addConfiguration,
   encodeBatch,
-  firstPositionAfter,
   type InspectedLog,
   type LeaderBallot,
   type LogHistory,
@@ -188,12 +187,7 @@ function withIndexGaps(
 /** A batch that begins a gap in the indexes, and changes neither the leader nor the time. */
 function gapAfter({ head, gaps }: Metadata, { nowMs, identity }: NewReplica): Value {
   // Each new cluster's member has a random incarnation.
-  const random = crc32(identity.incarnation) / 2 ** 32;
-  const nextIndex = firstPositionAfter(
-    { position: gaps.after(head.index), timeMs: head.timeMs },
-    nowMs,
-    random,
-  );
+  const nextIndex = gaps.chooseNext(head, nowMs, crc32(identity.incarnation) / 2 ** 32);
   const commands = [encodeAs(entryCodec, { type: 'skip-indexes', nextIndex })];
   const { leader: ballot, clusterMs, timeMs: wallMs } = head;
   return { type: 'batch', bytes: encodeBatch({ ballot, clusterMs, wallMs, commands }) };

@@ -2,7 +2,10 @@
  * The indexes that restores and recoveries have left out. The former cluster may have given them to commands that are lost.
  *
  * Rule: an index that may have been seen never means another command.
- * Why safe: a new cluster continues above the indexes of the earlier ones (first-position.ts in @kvd/log-core).
+ * Why safe: a new cluster continues at the time of its creation, in microseconds since 1970. No cluster applies a million
+ *   commands a second for its whole life, so that is above the indexes of all earlier ones, also of those that were restored from
+ *   the same backup. A fixed step would give two such clusters the same indexes. If the clock is behind the state, it tells them
+ *   apart no better, so the step is random: two clusters of n commands then share an index with a probability of 2n in 10^12.
  *
  * A reader's *position* is the index after which it continues.
  * Rule: a position is accepted only if this history has the same commands through it as the one that the reader has seen.
@@ -11,6 +14,12 @@
  */
 import { type Decoded, KvdError, list, record, uint } from '@kvd/protocol';
 
+const INDEXES_PER_MS = 1_000;
+/** The smallest gap if the clock is wrong, and how much larger it may be. */
+const FALLBACK_STEP = 1_000_000_000;
+const FALLBACK_SPREAD = 1_000_000_000_000;
+/** The year 2200. A later time would leave too few safe integers. */
+const CLOCK_MS_MAX = Date.UTC(2200, 0);
 const GAPS_MAX = 65_536;
 
 /** No command has an index between these two. */
@@ -32,6 +41,22 @@ export class IndexGaps {
   after(lastIndex: number): number {
     const gap = this.all.at(-1);
     return gap?.lastIndex === lastIndex ? gap.nextIndex : lastIndex + 1;
+  }
+
+  /**
+   * The first index of a cluster that is created now from this state.
+   * @param random from 0 to below 1
+   */
+  chooseNext(
+    state: { readonly index: number; readonly timeMs: number },
+    nowMs: number,
+    random: number,
+  ): number {
+    const byClock = Math.floor(nowMs * INDEXES_PER_MS);
+    const unused = this.after(state.index);
+    if (byClock > unused && nowMs >= state.timeMs && nowMs < CLOCK_MS_MAX) return byClock;
+    const byState = state.timeMs < CLOCK_MS_MAX ? state.timeMs * INDEXES_PER_MS : 0;
+    return Math.max(unused, byState) + FALLBACK_STEP + Math.floor(random * FALLBACK_SPREAD);
   }
 
   /** The position of a reader that has the state after this command. */

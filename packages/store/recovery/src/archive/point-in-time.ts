@@ -197,7 +197,8 @@ async function restoreToTarget(
     const newest = {
       slot: maxOf(windows, 'lastSlot'),
       revision: maxOf(windows, 'revision'),
-      timeMs: windows.at(-1)?.completeMs ?? 0,
+      // Not the time up to which the archive is complete, which advances with the clock while the cluster is idle.
+      timeMs: maxOf(report.segments, 'latestMs') || maxOf(report.bases, 'wallMs'),
     };
     const changedMs = revisionStamp === undefined ? null : timeOf(revisionStamp);
     return {
@@ -304,8 +305,8 @@ export async function bootstrapFromRestoredState(
   revisionStep?: number,
 ): Promise<BootstrappedCluster> {
   const settings = inheritedSettingsOf(state.configurations, 'archive');
-  const former = { position: Math.max(state.revision, newest.revision), timeMs: newest.timeMs };
-  const step = revisionStep ?? (await chooseRevisionStep(state.revision, former));
+  const former = { revision: Math.max(state.revision, newest.revision), timeMs: newest.timeMs };
+  const step = revisionStep ?? former.revision - state.revision + (await chooseRevisionStep(former));
   // 'present': only the current records, without the history.
   const snapshot = await asPromise<SnapshotReader>((done) => state.openFlushed('present', done));
   return bootstrapCluster(directory, {

@@ -97,7 +97,7 @@ export async function restoreBackup(
     const cluster = await bootstrapCluster(directory, {
       clusterId,
       members,
-      revisionStep: revisionStep ?? (await chooseRevisionStep(revision, { timeMs })),
+      revisionStep: revisionStep ?? (await chooseRevisionStep({ revision, timeMs })),
       slot: appliedThrough + SLOT_STEP,
       ...inheritedSettingsOf(configurations, 'backup'),
       snapshot: snapshotReaderOf(firstChunk, snapshotChunks),

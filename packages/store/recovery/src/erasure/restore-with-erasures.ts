@@ -46,7 +46,8 @@ export async function restoreBackupWithErasures(
       clusterId,
       members,
       revisionStep:
-        revisionStep ?? (await chooseRevisionStep(restored.revision, { timeMs: backup.header.wallMs })),
+        revisionStep ??
+        (await chooseRevisionStep({ revision: restored.revision, timeMs: backup.header.wallMs })),
       slot: restored.appliedThrough + SLOT_STEP,
       ...inheritedSettingsOf(restored.configurations, 'backup'),
       snapshot: await asPromise<SnapshotReader>((done) => restored.openFlushed('present', done)),

@@ -233,7 +233,8 @@ async function bootstrap(
   await deleteKeys(state, keys);
   const reapplied = erasures && (await reapplyErasures(state, point, erasures));
   if (plan.skipped.length > 0) await dryRunLeaderCommands(state);
-  const step = revisionStep ?? (await chooseRevisionStep(state.revision, { timeMs: replayed.wallMs ?? 0 }));
+  const step =
+    revisionStep ?? (await chooseRevisionStep({ revision: state.revision, timeMs: replayed.wallMs || null }));
   // 'present': only the current records, without the history.
   const snapshot = await asPromise<Parameters<typeof bootstrapCluster>[1]['snapshot']>((done) =>
     state.openFlushed('present', done),

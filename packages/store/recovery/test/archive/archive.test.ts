@@ -277,7 +277,10 @@ test('a dangling symbolic link is reported as a damaged file, and the rest of th
       damagedFiles,
       links.map((name) => ({ name, reason: /symbolic link to a missing file/ })),
     );
-  const restored = await restoreFromArchive(folder.path, {});
+  const revision = (await readStoreArchive(folder)).windows.at(-1)?.revision;
+  const message = new RegExp(`specify --revision ${revision},`);
+  await t.rejects(restoreFromArchive(folder.path, {}), { kind: 'damaged', message });
+  const restored = await restoreFromArchive(folder.path, { revision });
   t.same(await contentOf(restored.state), ['a=1']);
   await restored.close();
 });
