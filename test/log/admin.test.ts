@@ -82,10 +82,10 @@ test('kvctl grows a cluster, moves its leader, and removes the replica that it c
   const logs = new Counters(t);
   let first = await logs.open('1', { listen: await freeAddress(), ...ADMIN });
   await first.submit(7);
+  first = await logs.open('1', { ...(await closeToGrow(first)), ...ADMIN });
   const join = async (id: number) =>
     logs.open(`${id}`, { id, listen: await freeAddress(), join: first.address ?? '', ...ADMIN });
   const [second, third] = [await join(2), await join(3)];
-  first = await logs.open('1', { ...(await closeToGrow(first)), ...ADMIN });
   const list = async (at = first) => jsonLines(await kvctl(at, 'member', 'list', '-o', 'json'));
   await until(async () => (await list()).filter(({ waiting }) => waiting).length === 2, 'both to connect');
 

@@ -51,7 +51,6 @@ test('over 600 MiB of state go through a snapshot, a restart and a new member', 
   const { size, checksum } = await first.call<Report>('report');
   t.equal(size, COMMANDS * RECORDS_PER_COMMAND + 1);
 
-  const second = await start(2, { listen: await freeAddress(), join: listen });
   await first.kill();
   const restarted = await start(1, { listen, advertise: listen, join: listen });
   const wasRestored = (report: Report): void => {
@@ -60,6 +59,7 @@ test('over 600 MiB of state go through a snapshot, a restart and a new member', 
   };
   wasRestored(await restarted.call<Report>('report'));
 
+  const second = await start(2, { listen: await freeAddress(), join: listen });
   await restarted.call('addMember', 2);
   wasRestored(await second.call<Report>('report'));
   await second.call('add', 1);

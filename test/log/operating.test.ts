@@ -29,9 +29,9 @@ test('a learner serves calls, survives restarts and a lost disk, and is promoted
   const learnerOptions = { id: 2, listen: await freeAddress(), join: listen, electionTimeoutMs: 200 };
   let voter = await logs.open('voter', voterOptions);
   await voter.submit(1);
+  voter = await logs.open('voter', { ...voterOptions, ...(await closeToGrow(voter)) });
   const machine = new Counter();
   let learner = await logs.open('learner', { ...learnerOptions, machine });
-  voter = await logs.open('voter', { ...voterOptions, ...(await closeToGrow(voter)) });
   await voter.addMember(2, { learner: true });
   t.strictSame(await rolesAt(learner), ['voter', 'learner'], 'it knows that it is a member');
   await learner.addMember(2, { learner: true });

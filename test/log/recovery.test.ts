@@ -5,7 +5,7 @@ import { recoverLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { until } from '../support/kvd-process.js';
 import { releasedLogLibrary } from '../support/released.js';
-import { closeToGrow, Counter, Counters, freeAddress, PATIENT } from './support/counters.js';
+import { Counter, Counters, freeAddress, PATIENT } from './support/counters.js';
 import { backupOf, runUntilKilled, StoredCounter } from './support/recovery.js';
 
 const COMMANDS = 60;
@@ -145,15 +145,11 @@ test('a learner is recovered, with the version in effect', async (t) => {
   const listen = await freeAddress();
   await (await logs.open('voter', { listen })).close();
   const secondVersion = () => Object.assign(new Counter(), { version: 2, oldestVersion: 1 });
-  const founder = await logs.open('voter', { listen, machine: secondVersion() });
+  const voter = await logs.open('voter', { listen, join: listen, machine: secondVersion() });
   const learner = await logs.open('learner', {
     id: 7,
     listen: await freeAddress(),
     join: listen,
-    machine: secondVersion(),
-  });
-  const voter = await logs.open('voter', {
-    ...(await closeToGrow(founder)),
     machine: secondVersion(),
   });
   await voter.addMember(7, { learner: true });

@@ -12,12 +12,15 @@ test('a sole founder needs join, or the others in peers, to add a member and eve
   const [one, two] = [await freeAddress(), await freeAddress()];
   const remedy = (join: string) => new RegExp(`second cluster.* join: '${join}', advertise: '${one}'$`);
   const founder = await counters.open('1', { listen: one });
-  await counters.open('2', { id: 2, listen: two, join: one });
+  const openSecond = () => counters.open('2', { id: 2, listen: two, join: one });
+  const waiting = await openSecond();
   await t.rejects(founder.addMember(2, { learner: true, ...PATIENT }), {
     code: 'KVD_MEMBERS_REFUSED',
     message: remedy(one),
   });
+  await waiting.close();
   const first = await counters.open('1', await closeToGrow(founder));
+  await openSecond();
   await first.addMember(2, PATIENT);
   await first.submit(5, PATIENT);
   await first.close();
@@ -57,10 +60,13 @@ test('a restored founder with its own address in join grows, and founds nothing 
   await source.submit(5);
   await restoreLog({ from: await source.backup(PATIENT), data: counters.path('1') });
   const founding = await counters.open('1', { peers: { 1: one } });
-  const second = await counters.open('2', { id: 2, listen: two, join: one });
+  const openSecond = () => counters.open('2', { id: 2, listen: two, join: one });
+  const waiting = await openSecond();
   await t.rejects(founding.addMember(2, PATIENT), { code: 'KVD_MEMBERS_REFUSED', message: /second cluster/ });
   const options = { id: 1, ...(await closeToGrow(founding)) };
+  await waiting.close();
   const first = await counters.open('1', options);
+  const second = await openSecond();
   await first.addMember(2, PATIENT);
   t.equal(await second.submit(1, PATIENT), 6);
   await first.close();

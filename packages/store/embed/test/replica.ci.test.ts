@@ -188,8 +188,11 @@ test('a sole founder needs join to add a member, and ever after', async (t) => {
   const add = () => promisify(execFile)(kvctlBin, ['-e', one, '--timeout', '60000', 'member', 'add', '2']);
   await until(async () => (await second.status()).members[0]?.connected === true, 'it to be known');
   await t.rejects(add(), { message: /restart replica 1 before you add a member/ });
+  const isKnown = async () => (await second.status()).members[0]?.connected;
   await alone.stop();
+  await until(async () => (await isKnown()) === false, 'it to be missed');
   const first = await start(t, { ...founder, join: one });
+  await until(async () => (await isKnown()) === true, 'its return');
   await add();
   await first.stop();
   for (const options of [founder, { ...founder, peers: { 1: one } }])
