@@ -508,7 +508,7 @@ export class KvdClient {
       id: string,
       eraseOptions: EraseJobOptions<boolean>,
     ): Promise<EraseResult | ErasureCount> =>
-      eraseJob(caller, this, clusterVersion, { type: 'job', queue: name, id }, eraseOptions);
+      eraseJob(caller, this, { type: 'job', queue: name, id }, eraseOptions);
     return new Queue<Data, Result, Parsed>(
       this,
       jobQueryFor(caller, name),

@@ -7,7 +7,6 @@
  * Why: erasing a job hides its links. In this order, a call that is interrupted finds the rest when it is repeated.
  */
 import { decodeAs, encodeAs, KvdError } from '@kvd/protocol';
-import { supports } from '../capabilities.js';
 import type { Entry } from '../commands/commands.js';
 import { parseRecordJson } from '../json/json-scan.js';
 import { KEY_BYTES_MAX } from '../limits.js';
@@ -35,7 +34,6 @@ export interface VersionReader {
   former(range: KeyRange): AsyncIterable<Version>;
   /** The revision up to which the history is compacted. The token may read `range`. */
   compactRevision(range: KeyRange): Promise<number>;
-  clusterVersion(): Promise<number>;
 }
 
 export interface JobRelative {
@@ -51,15 +49,11 @@ export interface JobRelatives {
   readonly relatives: readonly JobRelative[];
   /** True if the job may have had further children. */
   readonly isPartial: boolean;
-  /** True if an ancestor's error may quote that of the job, and the cluster version is too low to erase it. */
-  readonly keepsQuotes: boolean;
 }
 
 export async function findJobRelatives(reader: VersionReader, root: JobErasureTarget): Promise<JobRelatives> {
   const quotes = await quotesOfError(reader, root);
-  // An older cluster would delete such a key, and the job with it.
-  const keepsQuotes = quotes.length > 0 && !supports(await reader.clusterVersion(), 'erased-errors');
-  const relatives = [...(await copiesOfResult(reader, root)), ...(keepsQuotes ? [] : quotes)];
+  const relatives = [...(await copiesOfResult(reader, root)), ...quotes];
   let hasUncertainChild = false;
   const linksOf = linkFinder(reader);
   // A Map's iterator also visits the entries that are added meanwhile.
@@ -77,7 +71,7 @@ export async function findJobRelatives(reader: VersionReader, root: JobErasureTa
   }
   // Links may be in the compacted history. The age of the job proves nothing, because an earlier one may have had its id.
   const isPartial = hasUncertainChild || (await reader.compactRevision(rangeOfKey(keyOf(root, 'job')))) > 0;
-  return { relatives: relatives.reverse(), isPartial, keepsQuotes };
+  return { relatives: relatives.reverse(), isPartial };
 }
 
 /** Returns the job that a stored record names, or null if no job can have that queue and id. */

@@ -6,7 +6,6 @@
  * Rule R2: if the job had failed before it received the request, that failure is forgotten, and the handler receives the cancellation instead.
  * Why the worker decides: `op.retry()`, `op.requestCancel()` and a parent's call requeue a job without reading its history.
  */
-import { supports } from '../capabilities.js';
 import type { Compare } from '../commands/commands.js';
 import { op, type TxnOperation } from '../operations/operations.js';
 import { byEnd, type HistoryReader, type StoredHistory, type StoredWait } from './event-history.js';
@@ -89,7 +88,6 @@ export async function mayHaveToCompensate(
 }
 
 export interface RetryingWorker {
-  readonly clusterVersion: number;
   /** Linearizable. */
   readonly read: HistoryReader;
   /** Applies the operations if the job is still held, and the conditions hold. */
@@ -104,9 +102,7 @@ export async function carryOutRetry(
   retry: RetryEvent,
 ): Promise<void> {
   const request = requestInForce(history);
-  // An older cluster would lift the request of a child that is requeued.
-  const mayRequeue = request !== undefined && supports(worker.clusterVersion, 'repair-rules');
-  const kept = mayRequeue ? await cancelFailedChildren(worker, job, history, retry, request) : undefined;
+  const kept = request && (await cancelFailedChildren(worker, job, history, retry, request));
   const waits = retry.waits.filter((name) => !kept?.has(name));
   for (const operations of applyRetry(job, history, { ...retry, waits }, request !== undefined))
     await worker.commit(operations);

@@ -7,7 +7,6 @@
  * Rule R4: only `from` repeats an effect under a new key, and only `from` or `force` continues behind a step that may have been undone.
  */
 import { KvdError } from '@kvd/protocol';
-import { supports } from '../capabilities.js';
 import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { jsonMembers } from '../json/json-scan.js';
@@ -47,7 +46,6 @@ const AND_REVOKE = `, and 'revoke' set to '${CANCEL_REQUEST}'`;
 /** How `prepareRetry()` reaches a queue. */
 export interface RetryAccess {
   readonly keys: QueueKeys;
-  readonly clusterVersion: number;
   /** Linearizable. */
   readonly read: HistoryReader;
   /** Returns whether the conditions held. */
@@ -93,7 +91,7 @@ interface FailedJob {
 
 /**
  * Makes the history of a failed job ready for its retry. Returns false if the job is not failed, or is skipped.
- * @throws KvdError KVD_BAD_REQUEST: the retry is refused. KVD_LEVEL_TOO_LOW: the cluster would revive a canceled job
+ * @throws KvdError KVD_BAD_REQUEST: the retry is refused
  */
 export async function prepareRetry(access: RetryAccess, id: string, mode: RetryMode): Promise<boolean> {
   const { keys, read, commit } = access;
@@ -190,17 +188,6 @@ async function checkCompensation(failed: FailedJob, request: StoredWait, mode: R
     throw refusalFor(job, { ...canceled, problem: `was canceled, and no compensation has failed${doubt}` });
   }
   const compensations = compensationsOf(history, retry, request);
-  // An older cluster lifts the request, and the worker then reopens all that the record lists.
-  const isOnlyCompensation =
-    request.afterFailure !== true &&
-    !retry.needsFrom &&
-    retry.waits.every((name) => compensations.waits.includes(name));
-  if (!supports(access.clusterVersion, 'repair-rules') && !isOnlyCompensation)
-    throw new KvdError(
-      'KVD_LEVEL_TOO_LOW',
-      `job '${job.id}' was canceled, and this retry of its compensations requires an upgrade of the cluster. Nothing was done. ` +
-        "Retry the job or the child whose compensation has failed, with 'from' set to that compensation",
-    );
   const obstacle = await obstacleAmong(relatives, job, history, compensations);
   if (obstacle !== undefined) throw refusalFor(job, obstacle);
 }

@@ -20,7 +20,6 @@ import {
 } from '../erasures.js';
 import type { Reads } from '../reads.js';
 import type { Caller } from '../requests/caller.js';
-import type { ClusterVersionCache } from './cluster-version.js';
 import { warn } from './warn.js';
 
 /** Options of `queue.erase()`. */
@@ -31,12 +30,11 @@ export interface EraseJobOptions<DryRun extends boolean = false> extends EraseOp
 
 type HistoryReads = Pick<Reads, 'get' | 'scan' | 'history' | 'compactRevisionOf'>;
 
-const NO_RELATIVES: JobRelatives = { relatives: [], isPartial: false, keepsQuotes: false };
+const NO_RELATIVES: JobRelatives = { relatives: [], isPartial: false };
 
 export async function eraseJob(
   caller: Caller,
   reads: HistoryReads,
-  versions: ClusterVersionCache,
   job: JobErasureTarget,
   jobOptions: EraseJobOptions<boolean>,
 ): Promise<EraseResult | ErasureCount> {
@@ -45,15 +43,9 @@ export async function eraseJob(
   const { dryRun, ...options } = eraseOptions;
   const isForced = checkFlag('force', force);
   // erase() reports what is wrong with an invalid id.
-  const { relatives, isPartial, keepsQuotes } =
-    jobTargetOf(job) === null ? NO_RELATIVES : await familyOf(versions, reads, job, options, isForced);
+  const { relatives, isPartial } =
+    jobTargetOf(job) === null ? NO_RELATIVES : await familyOf(reads, job, options, isForced);
   if (dryRun) return countKeys(caller, [job, ...relatives.map(({ target }) => target)], options);
-  if (keepsQuotes)
-    warn(
-      `the error of job '${job.id}' may remain in the error of its parent`,
-      'erase the parent too, or finish the upgrade of the cluster',
-      'KVD_LEVEL_TOO_LOW',
-    );
   const earlier: EraseResult[] = [];
   try {
     for (const { target, isLinked } of relatives)
@@ -69,7 +61,6 @@ export async function eraseJob(
 }
 
 async function familyOf(
-  versions: ClusterVersionCache,
   reads: HistoryReads,
   job: JobErasureTarget,
   options: EraseOptions,
@@ -84,7 +75,6 @@ async function familyOf(
         yield* events.flatMap(({ previous }) => previous ?? []);
     },
     compactRevision: ({ from }) => reads.compactRevisionOf(from, readOptions),
-    clusterVersion: () => versions.refresh(commonOptionsOf(options)).then(() => versions.known),
   };
   try {
     const family = await findJobRelatives(reader, job);

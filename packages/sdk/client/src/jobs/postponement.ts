@@ -8,10 +8,8 @@
  */
 import {
   attemptEnd,
-  hasLostWorker,
   jsonMembers,
   type KvdError,
-  supports,
   type TxnOperation,
 } from '@kvd/store-protocol';
 import { op } from '../txn.js';
@@ -59,12 +57,8 @@ export async function postpone(
 }
 
 /** Among idle workers the cluster always chooses the same one. So each worker passes the job to the next, in the order of their names. */
-async function nextWorker({ context, assigned, isCancelRequested }: Dispatch): Promise<string | undefined> {
-  const { kv, keys, session, clusterVersion } = context;
-  // An older cluster would conclude from `resume/ID` that no step was cut off, and tell that to a later cancellation (rule H4).
-  const mayHaveCutOffStep = assigned.attempt > 1 || hasLostWorker(assigned);
-  if (mayHaveCutOffStep && !isCancelRequested && !supports(clusterVersion, 'postponed-jobs'))
-    return undefined;
+async function nextWorker({ context }: Dispatch): Promise<string | undefined> {
+  const { kv, keys, session } = context;
   const prefix = keys.keyOf('worker');
   const names: string[] = [];
   for await (const { key } of kv.scan({ ...LINEARIZABLE, prefix, keysOnly: true }))

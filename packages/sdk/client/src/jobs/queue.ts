@@ -407,7 +407,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED from the wait that it awaits or from its next
    * step or wait, and can then compensate (see `job.nonCancelable()`). Returns false if there is no such job, or if it has completed.
-   * A failed job of `workflow()` runs again to compensate. Below cluster version 12, the result for a failed job is false.
+   * A failed job of `workflow()` runs again to compensate.
    *
    * A handler that makes no further call does not notice the request, and runs to its end. A job of `work()` starts no new attempt,
    * so one that is failed or in its backoff does not compensate: compensations need `workflow()`.
@@ -654,14 +654,12 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * stays canceled, and repeats only the compensations that have failed, also in its children.
    *
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id. KVD_BAD_REQUEST: the retry could not change anything, or could repeat or
-   *   skip an effect. The message names the job and the option that would work. KVD_LEVEL_TOO_LOW: the compensations of a canceled
-   *   job's children require cluster version 12
+   *   skip an effect. The message names the job and the option that would work.
    */
   async retry(id: string, options: RetryOptions = {}): Promise<void> {
     const { from, force, revoke, ...mutationOptions } = checkObject('options', options);
     const mode = retryModeOf(from, force, revoke);
     checkOptions(mutationOptions);
-    await this.versionCache.refresh(waitOptionsOf(options));
     const isRetried =
       (await this.prepareRetry(id, mode, mutationOptions)) &&
       (await this.changeJob('retry', id, mutationOptions));
@@ -675,7 +673,6 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     return prepareRetry(
       {
         keys,
-        clusterVersion: this.versionCache.known,
         read,
         commit: async (txn) => (await commit(kv, txn, options)).succeeded,
       },
@@ -700,8 +697,6 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
         if (id !== null) yield { id, record: entry.text() };
       }
     }
-    // The version is read once, because concurrent queries could reorder the retries.
-    await this.versionCache.refresh(waitOptionsOf(options));
     const { retried, refusals } = await retryInOrder(
       failedJobs(),
       (id) => this.prepareRetry(id, { type: 'all' }, options),

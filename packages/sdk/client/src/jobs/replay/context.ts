@@ -71,7 +71,7 @@ export interface CallContext {
   /** See history-origin.ts. */
   readonly origin: {
     readonly mayBeUnstructured: boolean;
-    onLoaded(history: StoredHistory, clusterVersion: number): void;
+    onLoaded(history: StoredHistory): void;
     onMatched(call: Call): void;
     onCanceled(call: Call, isNew: boolean): void;
     onFinishCanceled(): void;

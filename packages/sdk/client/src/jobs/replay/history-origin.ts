@@ -14,7 +14,6 @@ import {
   PATCH_STEP_PREFIX,
   type StoredHistory,
   type StoredStep,
-  supports,
 } from '@kvd/store-protocol';
 import { type Call, quoted, replayError, SKIPPED_STEP } from './call.js';
 import { StepCall } from './steps.js';
@@ -43,13 +42,10 @@ export class HistoryOrigin {
 
   constructor(private readonly context: TurnContext) {}
 
-  onLoaded(history: StoredHistory, clusterVersion: number): void {
+  onLoaded(history: StoredHistory): void {
     const { steps, waits } = history;
-    const { ids, wasInterrupted, options } = this.context;
-    // A worker that is lost in the first step stores nothing. During an upgrade, it has probably been of the earlier release.
-    const hasBegun =
-      waits.some(({ name }) => name !== CANCEL_REQUEST) ||
-      (options.isWorkflow && wasInterrupted && !supports(clusterVersion, 'postponed-jobs'));
+    const { ids } = this.context;
+    const hasBegun = waits.some(({ name }) => name !== CANCEL_REQUEST);
     this.hasStep = steps.some(isOfCall);
     this.mayBeUnstructured = this.hasStep
       ? hasUnmarkedStep(steps)

@@ -122,9 +122,8 @@ export class HistoryStore {
     this.appliedRetry = retry;
     const commit = (operations: readonly TxnOperation[], compares?: readonly Compare[]): Promise<unknown> =>
       compares === undefined ? dispatch.commit(operations) : dispatch.commitIf(compares, operations);
-    const worker = { read, commit, clusterVersion: context.clusterVersion };
     await retryTransient(
-      () => carryOutRetry(worker, { queue, id, claim }, history, retry),
+      () => carryOutRetry({ read, commit }, { queue, id, claim }, history, retry),
       context.session.signal,
     );
     this.knownRevision = dispatch.lastWriteRevision;

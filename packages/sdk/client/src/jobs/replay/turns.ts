@@ -224,7 +224,7 @@ export class Turns {
   private onLoaded(history: StoredHistory): void {
     if (this.phase === 'closed') return;
     for (const { endMs, sinceMs } of history.waits) this.context.rechecks.onEvent(endMs ?? sinceMs ?? 0);
-    this.context.origin.onLoaded(history, this.host.dispatch.context.clusterVersion);
+    this.context.origin.onLoaded(history);
     this.context.ids.onLoaded(history);
     const { record, notes } = this.host.dispatch;
     // Rule J12: after a timeout in its first step, the parent would take a job without a history for one with nothing to undo.

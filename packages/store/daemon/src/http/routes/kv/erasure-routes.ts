@@ -138,7 +138,6 @@ function versionReaderOf(call: HttpCall, { requesters }: ErasureRouteTargets): V
       }
     },
     compactRevision: async (range) => (await readHistory(range, FIRST_POSITION)).compactRevision,
-    clusterVersion: () => call.clusterVersion(),
   };
 }
 

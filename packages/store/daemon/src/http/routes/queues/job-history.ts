@@ -107,8 +107,7 @@ export async function prepareReplay(queue: QueueCall, job: StoredJob): Promise<R
     const claimed = keys.ifClaimed(id, claim, ...operations);
     return queue.commit({ ...claimed, compares: [...claimed.compares, ...compares] });
   };
-  const clusterVersion = await queue.call.clusterVersion();
-  await carryOutRetry({ read, commit, clusterVersion }, { queue: keys.queue, id, claim }, history, retry);
+  await carryOutRetry({ read, commit }, { queue: keys.queue, id, claim }, history, retry);
   const [reopened] = (await queue.readJobs({ type: 'job', id, waitsForEnd: false })).jobs;
   return reopened?.claim === claim ? { job: reopened, history: await readHistory(read, keys, id) } : null;
 }

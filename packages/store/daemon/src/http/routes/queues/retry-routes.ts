@@ -79,7 +79,6 @@ async function prepare(queue: QueueCall, id: string, mode: RetryMode): Promise<b
   if (!isJobId(id)) return true;
   const access = {
     keys: queue.keys,
-    clusterVersion: await queue.call.clusterVersion(),
     read: historyReader(queue),
     commit: (txn: TxnParts) => queue.commit(ifSameJob(queue, id, txn)),
   };
