@@ -140,7 +140,9 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
     await add('plain', 'failed');
     await operator.requestCancel(QUEUE, 'plain');
     await reaches('plain', 'failed');
-    t.strictSame([await operator.canceledIds(QUEUE), runs], [['plain'], ['reserve', 'charge']]);
+    // Nothing has compensated for the failed charge, so the job still needs a person.
+    t.strictSame([await operator.canceledIds(QUEUE), runs], [[], ['reserve', 'charge']]);
+    t.match(await queue.get('plain'), { state: 'failed', cancelRequested: true });
   },
 
   'retry all reports a workflow that has compensated, and retries the others': async (t, operator) => {

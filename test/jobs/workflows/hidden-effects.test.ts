@@ -164,6 +164,9 @@ t.test(
     t.match(await queue.status(), { failed: 2, canceled: 1 });
     t.same(await idsOf(queue.failed()), ['skipped', 'stuck']);
     t.same(await idsOf(queue.failed({ canceled: true })), ['clean']);
+    t.same(await idsOf(queue.jobs({ state: 'failed' })), ['skipped', 'stuck']);
+    t.ok((await idsOf(queue.jobs())).includes('clean'));
+    t.notMatch(await (await http(`/v1/queues/${queue.name}?state=failed`)).text(), '"clean"');
     const listed = await (await http(`/v1/queues/${queue.name}?state=failed&canceled=true`)).text();
     t.match(JSON.parse(listed), { id: 'clean', canceled: true });
     const metrics = await (await http('/metrics')).text();
@@ -203,6 +206,103 @@ t.test('a retry revokes a cancellation only if it names that', async (t) => {
   t.ok((await http(`/v1/queues/${queue.name}/b/retry?from=ship&revoke=kvd:cancel`, {})).ok);
   await reaches(queue, 'suspended', 'b');
   t.notOk((await queue.get('b'))?.cancelRequested);
+});
+
+t.test('a retry from the request does not keep the result of a step that may be undone', async (t) => {
+  const queue = await start(
+    t,
+    saga((job) => job.nonCancelable((job) => job.step('return', () => null))),
+  );
+  await withdraw(queue, 'b');
+  await t.rejects(queue.retry('b', { from: 'kvd:cancel' }), /would not repeat 'ship'.*'return' has undone/);
+  t.equal((await http(`/v1/queues/${queue.name}/b/retry?from=kvd:cancel`, {})).status, 400);
+  await t.rejects(queue.retry('b', { from: 'ship', force: true }), /cannot be combined/);
+  t.match(await queue.get('b'), { canceled: true });
+  await queue.retry('b', { from: 'kvd:cancel', force: true });
+  await reaches(queue, 'suspended', 'b');
+});
+
+t.test('the cancellation of a job of work() is clean only if it has never run', async (t) => {
+  const queue = newQueue();
+  const worker = queue.work(async (job) => {
+    if (job.id === 'released') return job.release({ delayMs: DAY_MS });
+    if (job.id === 'stepped') {
+      await queue.requestCancel(job.id);
+      for (let count = 0; ; count += 1) await job.step(`poll ${count}`, () => null);
+    }
+    throw job.id === 'retried' ? new PermanentError('504') : new Error('504');
+  }, QUIET);
+  t.teardown(() => worker.close());
+  const earlier = { 'in-backoff': 'delayed', released: 'delayed', retried: 'failed', stepped: 'failed' };
+  for (const [id, state] of Object.entries(earlier)) {
+    await queue.add(null, { id, backoffMs: DAY_MS });
+    await reaches(queue, state, id);
+  }
+  await queue.pause();
+  await queue.add(null, { id: 'unstarted' });
+  await queue.retry('retried');
+  for (const id of ['in-backoff', 'released', 'retried', 'unstarted']) {
+    await queue.requestCancel(id);
+    await queue.runNow(id);
+  }
+  await queue.resume();
+  for (const id of [...Object.keys(earlier), 'unstarted']) await reaches(queue, 'failed', id);
+  t.same(await idsOf(queue.failed()), Object.keys(earlier));
+  t.same(await idsOf(queue.failed({ canceled: true })), ['unstarted']);
+});
+
+t.test('the history of a clean cancellation lists no skipped call', async (t) => {
+  const queue = newQueue();
+  const handler = async (job: Job): Promise<never> => {
+    await job.step('ship', () => queue.requestCancel(job.id));
+    for (;;) await job.transact('track', op.put('tracked', ''));
+  };
+  await start(t, handler, {}, queue);
+  await reaches(queue, 'failed');
+  t.match(await queue.get('a'), { canceled: true });
+  t.notOk((await queue.history('a')).some(({ name }) => name === 'kvd:skipped'));
+});
+
+t.test('a retry after timeouts stays on the old path of a patch, and a later patch applies', async (t) => {
+  const queue = newQueue();
+  const old = queue.workflow((job) => job.step('ship', ({ signal }) => once(signal, 'abort')), QUIET);
+  await queue.add(null, { id: 'a', attempts: 2, backoffMs: 1, attemptTimeoutMs: 500 });
+  await reaches(queue, 'failed');
+  await old.close();
+  await queue.retry('a');
+  const handler = async (job: Job): Promise<unknown> => {
+    const isFirstPatched = await job.patched('courier');
+    await job.step('ship', () => null);
+    await job.sleep('transit', 1);
+    return [isFirstPatched, await job.patched('survey')];
+  };
+  t.same(await (await start(t, handler, { maxCachedJobs: 0 }, queue)).result('a'), [false, true]);
+});
+
+t.test('the jobs that a handler adds get the same keys when a restored job adds them again', async (t) => {
+  const added = newQueue();
+  const keys: string[] = [];
+  const worker = added.work((job) => job.step('ship', ({ idempotencyKey }) => keys.push(idempotencyKey), {}));
+  t.teardown(() => worker.close());
+  const queue = newQueue();
+  const handler = async (job: Job): Promise<void> => {
+    await job.transact('order', op.enqueue(added, null), op.enqueue(added, null));
+    await job.step('outer', () => job.transact('inner', op.enqueue(added, null, { id: 'chosen' })));
+    await job.finish(op.enqueue(added, null));
+  };
+  await queue.add(null, { id: 'a' });
+  const backup = await kv.list({ prefix: `kvd/queue/${queue.name}/` });
+  await start(t, handler, {}, queue);
+  const shipments = (): Promise<void> =>
+    until(async () => (await idsOf(added.jobs({ state: 'done' }))).length === 4, 'the shipments');
+  await shipments();
+  await Promise.all([queue.clear(), added.clear()]);
+  await kv
+    .txn()
+    .then(...backup.map(({ key, value }) => op.put(key, value)))
+    .commit();
+  await shipments();
+  t.same([keys.length, new Set(keys).size], [8, 4]);
 });
 
 t.test('an erasure does not drop a compensation, unless it is forced', async (t) => {
@@ -248,7 +348,7 @@ t.test('a signal-with-start begins a new job after the last one has completed, o
   t.match(await queue.add(null, { id: 'a' }), { added: false }, 'a plain add is still a duplicate');
   await send('b', 'headache', { keepMs: DAY_MS });
   await queue.result('b');
-  await t.rejects(send('b', 'fever'), { code: 'KVD_CONDITION_FALSE' });
+  await t.rejects(send('b', 'fever'), { code: 'KVD_CONDITION_FALSE', message: /keepMs/ });
 });
 
 t.test("an error's other fields are stored only for errorClasses", async (t) => {

@@ -70,7 +70,8 @@ t.test('a retry from a compensation keeps the request, and one from the request 
   await queue.retry('a', { from: 'grace' });
   await t.rejects(resultOf(queue), { message: /asked to cancel/ });
   t.strictSame(await stepsOf(queue), ['reserve hotel', 'release hotel']);
-  await queue.retry('a', { from: 'kvd:cancel' });
+  await t.rejects(queue.retry('a', { from: 'kvd:cancel' }), /would not repeat 'reserve hotel'/);
+  await queue.retry('a', { from: 'kvd:cancel', force: true });
   await queue.signal('a', 'hotel');
   t.equal(await resultOf(queue), 'booked');
 });

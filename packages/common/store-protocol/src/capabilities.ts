@@ -120,7 +120,7 @@ const CAPABILITIES = {
   'erased-errors': 12,
 
   // Release 0.11.0
-  /** A job's failure can be a clean cancellation, a child's keys follow from its call, and a signal-with-start loses no signal. */
+  /** A job's failure can be a clean cancellation, the keys of a job that a handler adds follow from its call, and a signal-with-start loses no signal. */
   'clean-cancellation': 13,
 } as const;
 

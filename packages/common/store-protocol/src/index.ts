@@ -180,4 +180,5 @@ export {
   WORKER_REGISTRATION_CHANNEL,
 } from './manual-clock.js';
 export * from './operations/traced-jobs.js';
+export * from './operations/job-identities.js';
 export * from './instrumentation.js';

@@ -20,7 +20,6 @@ async function searchDeletedFamily(children: number) {
     current: (range) => scan([], range),
     former: (range) => scan(waits, range),
     compactRevision: async () => 0,
-    clusterVersion: async () => 12,
   };
   const { relatives } = await findJobRelatives(reader, { type: 'job', queue: 'parents', id: 'p' });
   return { found: relatives.length, scans };

@@ -201,6 +201,16 @@ export const SAMPLES: {
   enqueue: {
     operations: [
       {
+        operation: { type: 'enqueue', ...groupedJob, named: {}, identity: 'k', trace },
+        bytes: `dc0010 29 ${GROUPED_JOB_BYTES} 90 a16b ${TRACE_BYTES}`,
+        level: 13,
+      },
+      {
+        operation: { type: 'enqueue', ...groupedJob, named: {}, identity: 'k' },
+        bytes: `9f 28 ${GROUPED_JOB_BYTES} 90 a16b`,
+        level: 13,
+      },
+      {
         operation: { type: 'enqueue', ...groupedJob, named: {}, trace },
         bytes: `9f 22 ${GROUPED_JOB_BYTES} 90 ${TRACE_BYTES}`,
         level: 8,

@@ -49,7 +49,7 @@ export interface EraseOptions<DryRun extends boolean = false> extends MutationOp
 
 /** The result of an erasure with `dryRun`. */
 export interface ErasureCount {
-  /** The number of keys that exist and would be deleted. */
+  /** The number of keys that exist and would be deleted, as in `erased`. A job has several keys, so this does not count jobs. */
   readonly wouldErase: number;
   /** The revision at which they were counted. */
   readonly revision: number;

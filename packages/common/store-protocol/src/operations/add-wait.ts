@@ -49,7 +49,7 @@ export interface AddWait {
 
 /** Adds a child job, and makes a running job wait for its end. The other fields describe the child. */
 export interface CallJob
-  extends Required<Omit<Enqueue, 'type' | 'named' | 'trace'>>,
+  extends Required<Omit<Enqueue, 'type' | 'named' | 'trace' | 'identity'>>,
     Pick<Enqueue, 'named' | 'trace'> {
   /** Identifies this kind of operation. */
   readonly type: 'call-job';

@@ -1,6 +1,6 @@
 /**
  * The `enqueue` operation of a transaction: adds a job to a queue. This file describes its wire formats (`number` is a
- * type number), permissions, JSON form and client builder; see operation.ts. There are five wire formats, because
+ * type number), permissions, JSON form and client builder; see operation.ts. There are several wire formats, because
  * options were added later: a job without them uses an older format.
  *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
@@ -86,6 +86,8 @@ export interface Enqueue {
   readonly named?: NamedOptions;
   /** The span that adds the job, if it is traced. All fields above are then present. */
   readonly trace?: TraceContext;
+  /** @internal Names the place at which a handler adds the job, whose id and idempotency keys follow from that (rule J19). `named` is then present. */
+  readonly identity?: string;
 }
 
 /** The result of `op.enqueue()`. */
@@ -194,8 +196,16 @@ export const allJobFields = {
   maxBackoffMs: optional(optionCodec('maxBackoffMs')),
 };
 
+const identifiedJobFields = {
+  ...allJobFields,
+  named: namedOptionsCodec,
+  identity: str('identity of a job', 64),
+};
+
 /** Fills in the fields that the older wire formats lack. */
-export function withAllOptions(job: Enqueue): Enqueue & Required<Omit<Enqueue, 'named' | 'trace'>> {
+export function withAllOptions(
+  job: Enqueue,
+): Enqueue & Required<Omit<Enqueue, 'named' | 'trace' | 'identity'>> {
   const {
     terms = { priority: 0, startMs: 0, attemptTimeoutMs: 0, keepMs: 0 },
     group = null,
@@ -301,6 +311,18 @@ export const enqueue = {
   // The first encoding whose `matches` returns true, or that has no `matches`, is used. `clusterVersion` is the lowest
   // cluster version (the feature level that all members support) that accepts the encoding.
   encodings: [
+    {
+      number: 41,
+      clusterVersion: versionOf('clean-cancellation'),
+      fields: { ...identifiedJobFields, trace: traceContextCodec },
+      matches: (operation) => operation.identity !== undefined && operation.trace !== undefined,
+    },
+    {
+      number: 40,
+      clusterVersion: versionOf('clean-cancellation'),
+      fields: identifiedJobFields,
+      matches: (operation) => operation.identity !== undefined,
+    },
     {
       number: 34,
       clusterVersion: versionOf('trace-context'),

@@ -19,7 +19,7 @@ export function withTraceContext(operation: TxnOperation, trace: TraceContext | 
 export function withoutTraceContext(operation: TxnOperation): TxnOperation {
   if (!addsJob(operation) || operation.trace === undefined) return operation;
   const { trace: _, named = {}, ...job } = operation;
-  if (Object.keys(named).length > 0) return { ...job, named };
+  if (Object.keys(named).length > 0 || 'identity' in job) return { ...job, named };
   if (job.type === 'call-job' || job.group !== null || job.maxBackoffMs !== null) return job;
   const { terms, group: _group, maxBackoffMs: _maxBackoffMs, ...base } = job;
   return terms !== undefined && Object.values(terms).some((value) => value !== 0) ? { ...base, terms } : base;

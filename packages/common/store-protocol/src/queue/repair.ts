@@ -60,6 +60,8 @@ interface RetryFrom {
   readonly from: string;
   /** True if the job may forget a request to cancel. */
   readonly mayRevoke: boolean;
+  /** True if the operator says that the steps ahead of the request to cancel have not been undone. */
+  readonly isForced: boolean;
 }
 
 /** @throws KvdError KVD_BAD_REQUEST */
@@ -69,8 +71,11 @@ export function retryModeOf(from: unknown, force: unknown = false, revoke?: unkn
   if (typeof force !== 'boolean') throw refusal('force: expected true or false');
   if (from === undefined) return { type: force ? 'force' : 'plain' };
   if (typeof from !== 'string') throw refusal('from: expected the name of a step or a wait');
-  if (force) throw refusal("'force' repeats only the failed call, so it cannot be combined with 'from'");
-  return { type: 'from', from, mayRevoke: from === CANCEL_REQUEST || revoke !== undefined };
+  if (force && from !== CANCEL_REQUEST)
+    throw refusal(
+      `'force' repeats only the failed call, so it cannot be combined with 'from', unless that is '${CANCEL_REQUEST}'`,
+    );
+  return { type: 'from', from, mayRevoke: from === CANCEL_REQUEST || revoke !== undefined, isForced: force };
 }
 
 /** A job that would fail again, and what it needs instead. */
@@ -194,7 +199,7 @@ async function checkCompensation(failed: FailedJob, request: StoredWait, mode: R
 
 async function goBack(
   failed: FailedJob,
-  { from, mayRevoke }: RetryFrom,
+  { from, mayRevoke, isForced }: RetryFrom,
   isParent: boolean,
 ): Promise<TxnOperation[]> {
   const { job, history, relatives } = failed;
@@ -206,6 +211,7 @@ async function goBack(
     return forgetRequest(job, history);
   }
   const operations = reopenFrom(job, history, from, isParent);
+  if (from === CANCEL_REQUEST && !isForced) checkNothingUndone(job, history);
   const events = listEvents(history).map(({ name, entry }) => ({ name, ...entry }));
   const forgotten = events.slice(events.findIndex(({ name }) => name === from));
   const revokes = forgotten.some(({ name }) => name === CANCEL_REQUEST);
@@ -225,6 +231,31 @@ async function goBack(
   const obstacle = staysCanceled ? undefined : await obstacleInChildren(relatives, job, repeated);
   if (obstacle !== undefined) throw refusalFor(job, obstacle);
   return operations;
+}
+
+/** Rule R4. The place of the request is not the operator's choice, so naming it says nothing about the steps ahead of it. */
+function checkNothingUndone(job: JobName, history: StoredHistory): void {
+  const compensations = possibleCompensationsOf(history);
+  if (compensations === undefined) return;
+  const events = listEvents(history);
+  const kept = events
+    .slice(
+      0,
+      events.findIndex(({ name }) => name === CANCEL_REQUEST),
+    )
+    .filter(({ name }) => !name.startsWith('kvd:'))
+    .filter(({ entry: { step, wait } }) =>
+      step === undefined ? wait.outcome === 'done' : isStepResult(step),
+    );
+  if (kept.length === 0) return;
+  throw refusalFor(job, {
+    job,
+    problem: `would not repeat ${listOf(kept.map(({ name }) => name))}, which its compensations may have undone`,
+    remedy:
+      `${fromUndoneStep(compensations)}${AND_REVOKE}. ` +
+      "If nothing ahead of the request to cancel was undone, add 'force' instead",
+    isDeliberate: true,
+  });
 }
 
 /** What a retry without options reopens. */
@@ -292,13 +323,20 @@ function hasReacted(job: JobName, history: StoredHistory, { reactions }: RetryEv
 }
 
 function wasCanceled(job: JobName, history: StoredHistory): Obstacle {
-  const retry = pendingRetryOf(history);
-  const compensations = retry?.needsFrom ? retry.reactions : stepsAfterRequest(history, retry);
+  const compensations = possibleCompensationsOf(history);
   const remedy =
-    retry?.needsFrom || compensations.length > 0
-      ? `${fromUndoneStep(compensations)}, no later than the request to cancel${AND_REVOKE}`
-      : `with 'from' set to '${CANCEL_REQUEST}'`;
+    compensations === undefined
+      ? `with 'from' set to '${CANCEL_REQUEST}'`
+      : `${fromUndoneStep(compensations)}, no later than the request to cancel${AND_REVOKE}`;
   return { job, problem: 'was canceled', remedy, isDeliberate: true };
+}
+
+/** Undefined if a canceled job has undone nothing. The list is empty if it may have, but its record names no call. */
+function possibleCompensationsOf(history: StoredHistory): readonly string[] | undefined {
+  const retry = pendingRetryOf(history);
+  if (retry?.needsFrom) return retry.reactions;
+  const steps = stepsAfterRequest(history, retry);
+  return steps.length === 0 ? undefined : steps;
 }
 
 /** These may have compensated, unless the record lists the request, which says that nothing has reacted to it. */

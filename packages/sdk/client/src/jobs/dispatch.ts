@@ -34,7 +34,10 @@ import {
   type TxnOperation,
   waitKey,
   writeJson,
+  withJobIdentities,
 } from '@kvd/store-protocol';
+import { idempotencyKeyOf } from './idempotency-key.js';
+import { FINISH_STEP } from './replay/call.js';
 import { performance } from '@kvd/socket';
 import { op, type OperationDone, type TxnResult } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
@@ -235,7 +238,11 @@ export class Dispatch {
     const { reference, context } = this;
     const completion = attemptEnd.complete(reference, result, context.defaults.keepMs, resultError);
     const end = ifSignalsRead ? { ...completion, ifSignalsRead, required: true } : completion;
-    const { results, changed } = await this.transition(end, operations);
+    const key = (): string => idempotencyKeyOf(reference, this.record, FINISH_STEP);
+    const { results, changed } = await this.transition(
+      end,
+      withJobIdentities(operations, key, context.clusterVersion),
+    );
     const { queue, id } = reference;
     const hasSuccessor = operations.some(
       (each) => each.type === 'enqueue' && each.queue === queue && each.id === id,

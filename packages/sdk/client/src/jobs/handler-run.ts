@@ -31,7 +31,6 @@ import {
 import type { ExecutionHost, ReplayOptions } from './replay/context.js';
 import { encodeError } from './replay/error-codec.js';
 import { type AttemptRecord, Execution, NO_RECORD } from './replay/execution.js';
-import { isCausedByCancellation } from './replay/structured/cancellation-audit.js';
 import { ignoreIfUnhandled } from './replay/unhandled.js';
 
 /** How a dispatch ends for the handler. `replay`: another run must start from the beginning, under the same dispatch. */
@@ -206,10 +205,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
       return this.giveUp({ type: 'returned', value });
     }
     const permanent = this.options.isWorkflow || this.isPermanentFailure(value);
-    const record = execution?.endAttempt(value, permanent || this.dispatch.isLastAttempt) ?? {
-      operations: [],
-      isCanceled: this.dispatch.isCancelRequested && isCausedByCancellation(value),
-    };
+    const record = execution?.endAttempt(value, permanent || this.dispatch.isLastAttempt) ?? NO_RECORD;
     // In work(), a step rejects with the very error that it has thrown, whose other fields are not to be stored.
     const isOfStep =
       !this.options.isWorkflow && execution?.calls.calls.some(({ failure }) => failure?.error === value);

@@ -6,12 +6,7 @@
  * Why: in a rolling deployment, another worker has the code that fits.
  * Persists: the reason and the count in a call record, and the next worker in `resume/ID`. Every release accepts both.
  */
-import {
-  attemptEnd,
-  jsonMembers,
-  type KvdError,
-  type TxnOperation,
-} from '@kvd/store-protocol';
+import { attemptEnd, jsonMembers, type KvdError, type TxnOperation } from '@kvd/store-protocol';
 import { op } from '../txn.js';
 import type { Dispatch } from './dispatch.js';
 import { integerFieldOrZero } from './job-view.js';

@@ -18,6 +18,7 @@ import {
   hasChangedJob,
   hasScheduleEnded,
   historyJson,
+  isCanceled,
   isJobId,
   JOB_OPTION_NAMES,
   type JobChanged,
@@ -136,7 +137,7 @@ export interface FailedOptions extends ReadOptions {
 
 /** Options of `queue.clear()`. */
 export interface ClearOptions extends MutationOptions {
-  /** Removes only the jobs in this state. Default: all jobs. */
+  /** Removes only the jobs in this state. `failed` includes clean cancellations. Default: all jobs. */
   readonly state?: JobState | undefined;
 }
 
@@ -155,6 +156,7 @@ export interface RetryOptions extends MutationOptions {
    * - A step that had succeeded runs again with a new `idempotencyKey`. A transaction commits again, and a child that was done is added again.
    * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
    * - A canceled job stays canceled, unless the outcome is `kvd:cancel`. An earlier outcome is refused without `revoke`.
+   * - `kvd:cancel` is refused without `force` if the job has compensated, and a step or a child ahead of the request would keep its result.
    * - A child that has failed is retried, or replaced if it is gone or is now called with other data. If it has compensated, it needs a `from` of its own.
    * - A workflow is refused while one of its children has not ended.
    */
@@ -163,7 +165,8 @@ export interface RetryOptions extends MutationOptions {
   readonly revoke?: 'kvd:cancel' | undefined;
   /**
    * Repeats only the failed call, although steps have run in reaction to it. Use it if those have undone nothing, like an audit step in a
-   * `finally` block. Whatever has succeeded keeps its outcome. It is refused for a canceled job, and together with `from`. Default: false.
+   * `finally` block. Whatever has succeeded keeps its outcome. For a canceled job, it needs `from: 'kvd:cancel'`, and says that nothing ahead
+   * of the request was undone. It is refused with any other `from`. Default: false.
    */
   readonly force?: boolean | undefined;
 }
@@ -360,7 +363,10 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     return historyJson(history).map((json) => withJson(json));
   }
 
-  /** Lists the jobs in a state, in FIFO order. Default: all states. */
+  /**
+   * Lists the jobs in a state, in FIFO order. Default: all jobs. As in `status()`, the state `failed` leaves out clean cancellations, which
+   * `failed({ canceled: true })` lists.
+   */
   async *jobs({
     state,
     ...options
@@ -373,7 +379,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
           { type: 'list', state: listedState, cursor, limit: 0 },
           options,
         );
-        for (const job of page.jobs) yield viewOf<Data, Result>(job);
+        for (const job of page.jobs)
+          if (state === undefined || !isCanceled(job)) yield viewOf<Data, Result>(job);
         cursor = page.next;
       }
   }
@@ -410,12 +417,12 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * A failed job of `workflow()` runs again to compensate.
    *
    * A handler that makes no further call does not notice the request, and runs to its end. A job of `work()` starts no new attempt,
-   * so one that is failed or in its backoff does not compensate: compensations need `workflow()`.
+   * so one that is failed or in its backoff does not compensate: compensations need `workflow()`. Its cancellation is clean only if it has never run.
    *
    * A step that has begun runs to its end, unless it is `interruptible`. If it was the last, the job is done, and `get()` still shows the request.
    *
-   * The history records the request as `kvd:cancel`. If the request keeps steps,
-   * transactions or children from starting, a final entry `kvd:skipped` names them.
+   * The history records the request as `kvd:cancel`. If the handler reacts to an error with steps, transactions or children outside of
+   * `job.nonCancelable()`, the request keeps them from starting, and a final entry `kvd:skipped` has their names as its value.
    */
   async requestCancel(id: string, options: MutationOptions = {}): Promise<boolean> {
     return this.changeJob('request-cancel', id, options);
@@ -470,8 +477,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * complete. Its descendants are erased too, and so is its parent's copy of its result. If it has failed, so are the errors of its ancestors, which
    * may quote its own. The ids stay on record.
    *
-   * The job's signals, its waits and its group's name are erased with it. A job has several keys, so `erased` can be
-   * greater than 1. Afterward, `result()` throws KVD_NOT_FOUND, and the parent's `job.call()` rejects as for a canceled
+   * The job's signals, its waits and its group's name are erased with it. A job has several keys, and `erased` counts keys,
+   * as does `wouldErase` with `dryRun`. Afterward, `result()` throws KVD_NOT_FOUND, and the parent's `job.call()` rejects as for a canceled
    * child. Each descendant gets its own record, and a later job that has reused a child's id is left alone. A parent with
    * a `keepMs` keeps the links to the children that it has awaited, so they are found even without the history.
    *
@@ -705,7 +712,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     if (onRefused !== undefined) for (const refusal of refusals) onRefused(refusal);
     else if (refusals.length > 0)
       warn(
-        `${refusals.length} jobs of queue '${this.name}' were not retried`,
+        `retryAll() has left ${refusals.length === 1 ? '1 job' : `${refusals.length} jobs`} of queue '${this.name}' failed, because a plain retry is refused`,
         refusals[0]?.message,
         'KVD_BAD_REQUEST',
       );

@@ -44,16 +44,20 @@ export async function checkStart({ context, reference, assigned }: Dispatch): Pr
   }
   const request = waits.find(({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined);
   if (request === undefined || dueRetryOf(history)?.waits.includes(CANCEL_REQUEST)) return undefined;
+  const exists = async (key: string): Promise<boolean> =>
+    (await retryTransient(() => kv.get(key, LINEARIZABLE), session.signal)) !== undefined;
   const flagKey = keys.prefix + waitKey(reference.id, compensationFlagOf(request));
   const hasBegunToCompensate =
     steps.some((step) => (callEventOf(step)?.after ?? -1) >= (request.sequence ?? 0)) ||
     // Rule H17: an earlier release stored nothing before the first step of a compensation had ended.
     (hasLostWorker(assigned) && hasUnmarkedStep(steps)) ||
-    (await retryTransient(() => kv.get(flagKey, LINEARIZABLE), session.signal)) !== undefined;
+    (await exists(flagKey));
   if (hasBegunToCompensate) return undefined;
   const operations = steps.length === 0 ? [] : storeRetry(keys, reference, history, canceledRetryOf(history));
-  // Rule J18: the handler gets no chance to undo its steps.
-  const record = { operations, isCanceled: steps.length === 0 && !hasLostWorker(assigned) };
+  // Rule J18: any earlier run may have had an effect, also outside of steps. A failure, a release and a retry each leave `tries/ID`.
+  const hasRun =
+    steps.length > 0 || hasLostWorker(assigned) || (await exists(keys.keyOf('tries', reference.id)));
+  const record = { operations, isCanceled: !hasRun };
   return { type: 'failed', error: cancelRequestError(reference.id), isPermanent: true, record };
 }
 

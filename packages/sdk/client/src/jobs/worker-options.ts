@@ -51,7 +51,7 @@ export interface WorkOptions<Data = unknown, Parsed = Jsonified<Data>> {
    *
    * An error is stored with its `cause` and its public fields, up to about 32 KB. kvd's own classes need not be listed.
    * An error of any other class gets its nearest known base class, and keeps its `name`. List the errors of a child job
-   * in both workers.
+   * in both workers. Every field of a listed class is stored, also a secret one, so do not list the errors of an HTTP client.
    */
   readonly errorClasses?: readonly ErrorClass[] | Readonly<Record<string, ErrorClass>>;
 }

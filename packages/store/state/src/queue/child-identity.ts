@@ -1,5 +1,5 @@
 /**
- * Derives the identity of a child job from its parent's call. No I/O.
+ * Derives the identity of a child job from its parent's call, and that of a job which a handler adds in a transaction. No I/O.
  *
  * Rule J19: a call that is repeated after a restore adds a child with the same id and the same idempotency keys. One that a retry has
  *   reopened in order to replace its child does not.
@@ -25,7 +25,13 @@ export function childIdentityOf(
   parentRecord: Uint8Array | null,
   generationRecord: Uint8Array | null,
 ): ChildIdentity {
-  const call = JSON.stringify([queue, id, keySeedOf(parentRecord), name, generationOf(generationRecord)]);
+  return identityFrom(
+    JSON.stringify([queue, id, keySeedOf(parentRecord), name, generationOf(generationRecord)]),
+  );
+}
+
+/** `call` is any text that names one addition of a job. */
+export function identityFrom(call: string): ChildIdentity {
   const hash = createHash('sha256').update(call).digest('hex');
   // A double holds 15 digits exactly. The seed only has to tell apart the jobs that have had one id.
   const digits = String(Number.parseInt(hash.slice(0, 12), 16)).padStart(15, '0');

@@ -12,6 +12,9 @@ import type { CrashRecord } from '@kvd/store-protocol';
 /** One loss is usually a deployment or a machine failure. Jobs are isolated from the second one on. */
 const LOSSES_BEFORE_ISOLATION = 2;
 
+/** The crash record of a job that may have been cut off, but is no suspect. Rules J7 and H18 apply to it. */
+export const UNCONFIRMED_LOSS: CrashRecord = { count: 0, excused: 0, isolatedAttempt: 0 };
+
 export interface LostAttempt {
   /** The attempt number, starting at 1. */
   readonly attempt: number;

@@ -16,6 +16,7 @@ import {
   supports,
 } from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
+import { UNCONFIRMED_LOSS } from './crashes.js';
 import {
   type BlockedJob,
   type DelayedJob,
@@ -97,6 +98,8 @@ export interface MovedJob {
   readonly hasParent: boolean;
   /** The job's crash record, if a suspension is to clear it of the suspicion that it crashes workers. */
   readonly suspicion: CrashRecord | null;
+  /** True for a failed job that has lost a worker since its last step, or whose attempts since then may have timed out. */
+  readonly mayHaveLostStep: boolean;
 }
 
 /** True if the move completes the job and deletes it at once, because it has no result to retain and no id to reserve. */
@@ -113,7 +116,7 @@ export function deletesJob(move: Move, isLinked: boolean): boolean {
 
 export function changesOfMove(
   move: Move,
-  { job, position, tries, wallMs, rules, member, isLinked, hasParent, suspicion }: MovedJob,
+  { job, position, tries, wallMs, rules, member, isLinked, hasParent, suspicion, mayHaveLostStep }: MovedJob,
 ): readonly KeyChange[] {
   const { id } = job;
   const oldKey = stateKeyOf(job);
@@ -127,9 +130,7 @@ export function changesOfMove(
   const startMs = job.state === 'running' ? job.startMs : undefined;
   switch (move.to) {
     case 'waiting': {
-      // A failed job that is retried starts with fresh counters.
-      const counters = rules.retryForgetsCrashes ? ['tries', 'crashes'] : ['tries'];
-      const reset = job.state === 'failed' ? counters.map((kind): KeyChange => [`${kind}/${id}`, null]) : [];
+      const reset = job.state === 'failed' ? countersAfterRetry(id, rules, mayHaveLostStep) : [];
       // Rule J1: a job that holds no slot of its group stays blocked, or becomes so, until it is admitted.
       if (member !== undefined && (job.state === 'failed' || job.state === 'blocked')) {
         const block: KeyChange = [`group/${id}`, groupValue({ ...member, dueMs, readyPosition: null })];
@@ -190,6 +191,14 @@ export function changesOfMove(
       return [leaveOldState, [`done/${id}`, record]];
     }
   }
+}
+
+/** A failed job that is retried starts with fresh counters. Their keys stay as a sign of what its earlier runs may have done. */
+function countersAfterRetry(id: string, rules: QueueRules, mayHaveLostStep: boolean): KeyChange[] {
+  const { marksEarlierRuns, retryForgetsCrashes } = rules;
+  const tries: KeyChange = [`tries/${id}`, marksEarlierRuns ? Buffer.from('0') : null];
+  const crashes = marksEarlierRuns && mayHaveLostStep ? Buffer.from(JSON.stringify(UNCONFIRMED_LOSS)) : null;
+  return retryForgetsCrashes ? [tries, [`crashes/${id}`, crashes]] : [tries];
 }
 
 /** Returns the value of `failed/ID` without its field `unreported`. */

@@ -278,14 +278,19 @@ export class JobEvents {
       isLinked,
       hasParent: queue.waits.linkOf(id) !== undefined,
       suspicion: rules.suspensionClearsSuspicion && !hasResetAttempts ? extras.crashes : null,
+      mayHaveLostStep:
+        job.state === 'failed' &&
+        (extras.crashes !== null ||
+          (tries > 0 && parseJobOptions(this.storedValueOf(target.jobKey)).attemptTimeoutMs > 0)),
     };
     const changes = [...changesOfMove(move, moved)];
     // Rule J12: a parent deletes a child that it takes for unstarted, and a retry would then add one with another id.
+    // Rule J18: the cancellation of an unstarted job is clean.
     const marksStart =
       operation.type === 'release-job' &&
       move.to === 'waiting' &&
       rules.tracksCancelRequests &&
-      queue.waits.parentOf(id) !== undefined &&
+      (rules.marksEarlierRuns || queue.waits.parentOf(id) !== undefined) &&
       !this.branch.exists(triesKey) &&
       !this.branch.hasChanged(triesKey);
     if (marksStart) changes.push([`tries/${id}`, Buffer.from('0')]);

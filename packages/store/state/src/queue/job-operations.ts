@@ -31,7 +31,7 @@ import {
 } from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { valueOf } from '../kv/kv-record.js';
-import type { ChildIdentity } from './child-identity.js';
+import { type ChildIdentity, identityFrom } from './child-identity.js';
 import {
   BranchJobs,
   type JobBranch,
@@ -152,7 +152,10 @@ export class JobOperations {
     if (end?.state === 'failed' && !end.isCanceled) return enqueued;
     return requirementFailed(
       operation,
-      'has ended and still holds its id, so it would never receive the signal. Drop it, or use another id',
+      end?.state === 'failed'
+        ? 'was canceled and still holds its id, so it would never receive the signal. Drop it, or use another id'
+        : 'has completed, and its keepMs or its parent still reserves its id, so it would never receive the signal. ' +
+            'Drop it, use another id, or add such jobs without keepMs, so that a signal begins a new one',
     );
   }
 
@@ -160,7 +163,7 @@ export class JobOperations {
   enqueue(
     operation: Omit<Enqueue, 'type'>,
     replacesEndedJob = false,
-    child?: ChildIdentity,
+    child = operation.identity === undefined ? undefined : identityFrom(operation.identity),
   ): Extract<Outcome, { type: 'enqueued' | 'error' }> {
     const { wallMs, clusterVersion, queues } = this.context;
     const id = operation.id === '' ? this.generateJobId(operation.queue, child) : operation.id;

@@ -2,14 +2,9 @@
  * The part of the job dispatcher that ends the attempts which their workers will not end: those of a worker whose lease has
  * ended (BullMQ calls them stalled jobs), and those that have timed out. See JOBS.md, "Worker crashes".
  */
-import {
-  type CrashRecord,
-  needsStartReport,
-  VALUE_BYTES_MAX,
-  WORKER_CONCURRENCY_MAX,
-} from '@kvd/store-protocol';
+import { needsStartReport, VALUE_BYTES_MAX, WORKER_CONCURRENCY_MAX } from '@kvd/store-protocol';
 import { compareText } from '../kv/compare-text.js';
-import { afterCrash } from './crashes.js';
+import { afterCrash, UNCONFIRMED_LOSS } from './crashes.js';
 import type { GroupAdmitter } from './group-admitter.js';
 import { type RunningJob, stateKeyOf } from './indexed-job.js';
 import { changesOfMove, type Move } from './job-changes.js';
@@ -22,9 +17,6 @@ import type { QueueTable } from './queue-table.js';
 import { parseWorker } from './records.js';
 import type { RevisionDraft } from './revision-draft.js';
 import { hasStarted, type Worker } from './worker-pool.js';
-
-/** The crash record of a job that may or may not have started on a lost worker. It only makes rule J7 apply. */
-const UNCONFIRMED_LOSS: CrashRecord = { count: 0, excused: 0, isolatedAttempt: 0 };
 
 /** What this part needs from the dispatcher. */
 export interface AttemptHost {
@@ -176,6 +168,7 @@ export class LostAttempts {
       isLinked: false,
       hasParent: queue.waits.linkOf(job.id) !== undefined,
       suspicion: null,
+      mayHaveLostStep: false,
     };
     for (const [key, value] of changesOfMove(move, moved)) {
       if (value === null) draft.delete(keyIn(queue, key));

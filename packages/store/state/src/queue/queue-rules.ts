@@ -57,6 +57,8 @@ export const CURRENT_RULES = {
   marksFailedChildren: true,
   /** Rule J18: a job that completes despite a request to cancel is retained, so that it can show the request. */
   retainsCanceledJobs: true,
+  /** Rules J18 and H18: a release or a retry leaves a sign that the job has run, and a retry one that an attempt was cut off. */
+  marksEarlierRuns: true,
 
   // Schedules
   /** Each run of a schedule is its own revision. */

@@ -2,6 +2,7 @@
  * The reference model of the operation `enqueue`. queue-model.ts describes the keys of a job. The capabilities `jobs`
  * and `strict-queues` changed how queues behave. The model reproduces older clusters too.
  */
+import { createHash } from 'node:crypto';
 import {
   CANCEL_REQUEST,
   type Enqueue as EnqueueOperation,
@@ -44,6 +45,12 @@ export interface CallIdentity {
   readonly keySeed: string;
 }
 
+export function hashedIdentity(call: string): CallIdentity {
+  const hash = createHash('sha256').update(call).digest('hex');
+  const fraction = BigInt(`0x${hash.slice(0, 12)}`).toString();
+  return { id: `auto-${hash.slice(12, 36)}`, keySeed: `0.${fraction.padStart(15, '0')}` };
+}
+
 /** Rule J20: an `enqueue` that a signal to its id follows replaces a completed job with the default reservation, or else must not be in vain. */
 export function enqueueOrStart(branch: TxnBranchState, operation: EnqueueOperation): EnqueueDone | ErrorCode {
   const { operations, context } = branch;
@@ -68,7 +75,7 @@ export function enqueue(
   branch: TxnBranchState,
   operation: Enqueue,
   replacesEndedJob = false,
-  call?: CallIdentity,
+  call = operation.identity === undefined ? undefined : hashedIdentity(operation.identity),
 ): EnqueueDone | ErrorCode {
   const { versions, changed, context } = branch;
   const prefix = `kvd/queue/${utf8(operation.queue)}/`;

@@ -161,11 +161,13 @@ function newStateOf(
     case 'release-job': {
       if (before !== 'running') return null;
       const state = move('waiting', { delayMs: isUrgent ? 0 : operation.delayMs });
-      // Rule J12: the key shows the parent that its child has started.
+      // Rules J12 and J18: the key shows that the job has started.
       const triesKey = `${queue}tries/${id}`;
       const link = parentOf(stored, queue, id);
       const isUnmarked = currentEntry(branch, triesKey) === null && !branch.changed.has(triesKey);
-      const isMarked = isTracked && link !== null && link.outcome === undefined && isUnmarked;
+      const isAwaited = isTracked && link !== null && link.outcome === undefined;
+      const isMarked =
+        (isAwaited || supports(branch.context.clusterVersion, 'clean-cancellation')) && isUnmarked;
       if (state !== 'waiting' && state !== 'delayed') return state;
       return (isMarked && writeOnce(branch, triesKey, '0')) || markRequestIdle(branch, queue, id) || state;
     }

@@ -221,6 +221,21 @@ function waitingKeyOf(order: string, dueMs: number): string {
   return dueMs === 0 ? `ready/${order}` : `later/${digits(dueMs)}-${order}`;
 }
 
+/** Rules J18 and H18: the keys stay as a sign that the job has run, and that an attempt may have been cut off. */
+function resetCounters(branch: TxnBranchState, queue: string, id: string): void {
+  const { versions, changed, context } = branch;
+  const [triesKey, crashesKey] = [`${queue}tries/${id}`, `${queue}crashes/${id}`];
+  const keepsSigns = supports(context.clusterVersion, 'clean-cancellation');
+  const { attemptTimeoutMs } = parseJsonRecord(versions.get(`${queue}job/${id}`)?.value);
+  const mayHaveTimedOut =
+    Number(versions.get(triesKey)?.value) > 0 && nonNegativeInteger(attemptTimeoutMs) > 0;
+  if (keepsSigns) changed.set(triesKey, putEntry(versions, triesKey, '0'));
+  else deleteIfStored(branch, triesKey);
+  if (keepsSigns && (mayHaveTimedOut || storedView(branch).get(crashesKey) !== null))
+    changed.set(crashesKey, putEntry(versions, crashesKey, '{"count":0,"excused":0,"isolatedAttempt":0}'));
+  else if (hasStrictQueues(context)) deleteIfStored(branch, crashesKey);
+}
+
 /** Writes the keys of the job's new state. The JSON is written by hand, because `value` is stored verbatim. */
 function writeNewState(
   branch: TxnBranchState,
@@ -242,8 +257,7 @@ function writeNewState(
     case 'waiting': {
       // A failed job starts over with all its attempts.
       const isFailed = state.name === 'failed';
-      if (isFailed) deleteIfStored(branch, `${queue}tries/${id}`);
-      if (isFailed && hasStrictQueues(context)) deleteIfStored(branch, `${queue}crashes/${id}`);
+      if (isFailed) resetCounters(branch, queue, id);
       // Rule J1: it has given up the slot of its group, so it is blocked again.
       if (isFailed && member !== null)
         return put(`group/${id}`, groupValueOf(member.group, member.order, dueMs));

@@ -3,7 +3,6 @@
  * (WORKFLOWS.md). They only write keys. wait-model.ts adds what follows from them. The limits on the number and the size of
  * waits and signals are not modeled.
  */
-import { createHash } from 'node:crypto';
 import {
   CANCEL_REQUEST,
   GENERATION_RECORD,
@@ -21,7 +20,7 @@ import {
 } from '@kvd/store-protocol';
 import { cancelerOf, cancelRequestOf } from './life-cycle-model.js';
 import { callAt } from './erasure-model.js';
-import { type CallIdentity, enqueue } from './enqueue-model.js';
+import { type CallIdentity, enqueue, hashedIdentity } from './enqueue-model.js';
 import { digits, text, utf8 } from './entries.js';
 import { applyJobEvent } from './job-event-model.js';
 import {
@@ -166,9 +165,7 @@ function identityOf(branch: TxnBranchState, { wait }: CallJob): CallIdentity | u
   const record = storedView(branch).get(parent.jobKey)?.value ?? '';
   const [, seed = '0'] = /"addedMs":([\d.]+)(?:,"calledMs":\d+)?\}$/.exec(record) ?? [];
   const call = [wait.queue, wait.id, Number(seed), wait.name, generationOf(branch, parent)];
-  const hash = createHash('sha256').update(JSON.stringify(call)).digest('hex');
-  const fraction = BigInt(`0x${hash.slice(0, 12)}`).toString();
-  return { id: `auto-${hash.slice(12, 36)}`, keySeed: `0.${fraction.padStart(15, '0')}` };
+  return hashedIdentity(JSON.stringify(call));
 }
 
 function generationKeyOf({ queue, id }: JobKeys): string {

@@ -100,6 +100,10 @@ export class Execution implements TurnContext {
     return this.host.dispatch.assigned.startMs;
   }
 
+  get clusterVersion(): number {
+    return this.host.dispatch.context.clusterVersion;
+  }
+
   get wasInterrupted(): boolean {
     return this.attempt > 1 || hasLostWorker(this.host.dispatch.assigned);
   }
@@ -273,8 +277,13 @@ export class Execution implements TurnContext {
       const { steps: failedSteps, waits: failedWaits } = event.compensations ?? NO_CALLS;
       const hasCompensated = event.isCanceled === true && failedSteps.length + failedWaits.length === 0;
       const leftovers = hasCompensated ? flow.leftoversOf(thrown) : {};
+      // Rule J18: a handler of work() may have effects outside of its steps. That of kvctl has none, but forgets the step that failed an attempt.
+      const knowsAllEffects = options.isWorkflow || (options.mayWait && !this.wasInterrupted);
       const isCanceled =
-        hasCompensated && Object.keys(leftovers).length === 0 && isCausedByCancellation(thrown);
+        knowsAllEffects &&
+        hasCompensated &&
+        Object.keys(leftovers).length === 0 &&
+        isCausedByCancellation(thrown);
       const stored: RetryEvent = {
         ...event,
         steps: skippedCalls.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP],

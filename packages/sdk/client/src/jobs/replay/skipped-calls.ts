@@ -1,6 +1,7 @@
 /**
- * Lists the steps, transactions and children that a request to cancel has kept from running, as the last entry of the job's history.
- * One of them may be a compensation whose error the handler has discarded. The entry is no outcome, so a replay ignores it.
+ * Lists the steps, transactions and children that a handler has called in reaction to an error, and that a request to cancel has kept from
+ * running, as the last entry of the job's history. They may be compensations, whose errors the handler may have discarded.
+ * The entry is no outcome, so a replay ignores it.
  */
 import { type Call, NAME_SHOWN_MAX, SKIPPED_STEP } from './call.js';
 import type { CallContext } from './context.js';
@@ -14,8 +15,8 @@ export class SkippedCalls {
 
   constructor(private readonly context: CallContext) {}
 
-  add({ name, isSleepOrSignal }: Call): void {
-    if (!isSleepOrSignal && this.names.size < NAMES_MAX) this.names.add(name.slice(0, NAME_SHOWN_MAX));
+  add({ name }: Call): void {
+    if (this.names.size < NAMES_MAX) this.names.add(name.slice(0, NAME_SHOWN_MAX));
   }
 
   /** Must be called before the job ends. */

@@ -17,12 +17,14 @@ import {
   type StoredStep,
   type TxnOperation,
   withCause,
+  withJobIdentities,
   writeJson,
 } from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
 import { badRequest } from '../../checks.js';
 import { op } from '../../txn.js';
 import { errorsRecord, StepsWithoutEvents, resultRecords } from './steps-without-events.js';
+import { idempotencyKeyOf } from '../idempotency-key.js';
 import { isPermanent } from '../permanent-error.js';
 import {
   Call,
@@ -404,17 +406,12 @@ export class Steps {
     }
   }
 
-  /** A hash, because other systems limit the length and the characters. `addedMs` tells apart jobs that reuse an id (rule J19). */
   private idempotencyKeyOf(id: string): string {
-    const { target, record } = this.context;
-    const parts = JSON.stringify([
-      target.queue,
-      target.id,
-      record.addedMs,
-      id,
-      this.repetitions.get(id) ?? 0,
-    ]);
-    return createHash('sha256').update(parts).digest('hex').slice(0, 32);
+    return idempotencyKeyOf(this.context.target, this.context.record, id, this.repetitions.get(id));
+  }
+
+  private identified(id: string, operations: readonly TxnOperation[]): readonly TxnOperation[] {
+    return withJobIdentities(operations, () => this.idempotencyKeyOf(id), this.context.clusterVersion);
   }
 
   /** Returns undefined if the job has ended, or fails because the result is not JSON. */
@@ -440,9 +437,9 @@ export class Steps {
 
   /** A workflow that makes progress has recovered from the loss of its earlier workers. */
   private operationsFor(records: readonly StepRecord[]): TxnOperation[] {
-    const { store, options, attempt } = this.context;
+    const { store, options, wasInterrupted } = this.context;
     this.isPastInterruption = true;
-    return store.operationsFor(records, options.isWorkflow && attempt > 1);
+    return store.operationsFor(records, options.isWorkflow && wasInterrupted);
   }
 
   private successWrite(call: StepCall, result: string, operations: readonly TxnOperation[] = []): Write {
@@ -464,7 +461,7 @@ export class Steps {
 
   private transact(call: StepCall, operations: readonly TxnOperation[]): void {
     const write: Write = {
-      ...this.successWrite(call, 'null', operations),
+      ...this.successWrite(call, 'null', this.identified(call.id, operations)),
       ...this.asTransaction(call.id, (error) => this.recordFailure(call, error)),
       isEffect: true,
       newCall: () => call,
@@ -605,7 +602,7 @@ export class Steps {
       bytes: records.reduce((sum, { result }) => sum + result.length, RECORD_OVERHEAD_BYTES),
       operations: () => [
         ...this.operationsFor(records),
-        ...(request.type === 'step' ? [] : request.operations),
+        ...(request.type === 'step' ? [] : this.identified(id, request.operations)),
       ],
       onCommitted: () => {
         for (const record of records) this.released.add(record);

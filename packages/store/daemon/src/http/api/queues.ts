@@ -125,7 +125,7 @@ export const QUEUE_ROUTES: Routes = {
     query: {
       state: { ...JOB_STATE, description: 'Only jobs in this state.' },
       canceled: boolean(
-        'If true, only the jobs that have ended with a clean cancellation. If false, only the others.',
+        'If true, only the jobs that have ended with a clean cancellation. If false, only the others. Default: false with `state=failed`, and otherwise both.',
       ),
       limit: limit('The maximum number of jobs. Default: no limit.'),
       ...CONSISTENCY,
@@ -193,7 +193,7 @@ export const QUEUE_ROUTES: Routes = {
       ),
       force: boolean(
         'Repeat only the failed call, although steps have run in reaction to it. Whatever has succeeded keeps its outcome. ' +
-          'Refused for a canceled job, and together with `from`.',
+          'For a canceled job, it needs `from=kvd:cancel`, and says that nothing ahead of the request was undone. Refused with any other `from`.',
       ),
       ...IF_SAME_JOB,
     },

@@ -9,6 +9,7 @@ import { CURRENT_RULES, type QueueRules } from '../queue-rules.js';
 const RULES_OF_0_10: QueueRules = {
   ...CURRENT_RULES,
   retainsCanceledJobs: false,
+  marksEarlierRuns: false,
   derivesChildIdentity: false,
   signalsWithStart: false,
 };

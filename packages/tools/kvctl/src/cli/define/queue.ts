@@ -153,7 +153,9 @@ export const QUEUE_COMMANDS: CommandRows = {
       revoke: optionalText(
         'kvd:cancel, if --from precedes a request to cancel. The job then forgets that request',
       ),
-      force: flag('repeat only the failed call, although steps have run in reaction to it'),
+      force: flag(
+        'repeat only the failed call, although steps have run in reaction to it. With --from kvd:cancel: nothing ahead of the request was undone',
+      ),
     },
     epilogue:
       'A workflow that has run steps after its failure requires --from, or --force if those have undone nothing. With --all, such jobs stay failed, and the exit code is 1. Without --from, a canceled job only repeats its failed compensations.',

@@ -3,6 +3,7 @@ import type { Deployment } from '../deployment.js';
 import { type Bounds, type Search, searchSchedules } from '../search.js';
 import { EffectTrial, type Intervention } from './effect-trial.js';
 import {
+  added,
   all,
   cause,
   child,
@@ -10,6 +11,7 @@ import {
   type Handler,
   patched,
   pause,
+  plainChild,
   promiseAll,
   sequence,
   unprotected,
@@ -20,6 +22,8 @@ export interface EffectScope {
   readonly handler: Handler;
   readonly interventions: readonly Intervention[];
   readonly bounds: Bounds;
+  /** Those of the job. Default: 5. */
+  readonly attempts?: number;
 }
 
 function scope(
@@ -53,8 +57,22 @@ export const EFFECT_SCOPES: readonly EffectScope[] = [
     failure: 1,
   }),
   scope('a repair', both(sequence(KIT, FEE)), ['repair'], { intervention: 2, failure: 1 }),
+  scope('a child of work()', sequence(plainChild('kit'), compensated(['kit'], pause)), ['cancel'], {
+    failure: 1,
+  }),
+  scope('a revived job', both(sequence(KIT, FEE)), ['cancel', 'revive'], { intervention: 2 }),
+  scope('a failed job that is canceled', SAGA_WITH_RESULT, ['repair'], { failure: 1 }),
+  {
+    ...scope('a patch after the last attempt', patched('kit'), ['deploy', 'crash', 'retry'], {
+      intervention: 3,
+    }),
+    attempts: 1,
+  },
   scope('a patch', sequence(pause, patched('kit'), FEE), ['deploy'], { failure: 1 }),
   scope('a restore', sequence(FEE, child('depot', child('courier', KIT), 'kit-1')), ['restore'], {
+    intervention: 2,
+  }),
+  scope('a restore before a transaction', sequence(FEE, added('depot', KIT), pause), ['restore'], {
     intervention: 2,
   }),
 ];
@@ -62,13 +80,13 @@ export const EFFECT_SCOPES: readonly EffectScope[] = [
 /** `more` adds to each bound. */
 export function searchEffects(
   deployment: Deployment,
-  { name, handler, interventions, bounds }: EffectScope,
+  { name, handler, interventions, bounds, attempts = 5 }: EffectScope,
   more: Partial<Bounds> = {},
 ): Search {
   const sum = (kind: keyof Bounds): number => bounds[kind] + (more[kind] ?? 0);
   return searchSchedules(
     name,
     { intervention: sum('intervention'), failure: sum('failure'), order: sum('order'), total: sum('total') },
-    (choose) => new EffectTrial(deployment, interventions).run(handler, choose),
+    (choose) => new EffectTrial(deployment, interventions).run(handler, attempts, choose),
   );
 }

@@ -3,21 +3,21 @@
  *
  * The promise: when a job has ended, every effect that it has caused belongs to a completed job, or has been compensated, or the job is
  * shown as needing a person. No effect happens twice, no compensation overtakes its step, and no cancellation is lost.
+ * No job completes with the result of a step that it has undone.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { JobView, Queue } from '@kvd/client';
 import { type KvdError, op } from '@kvd/store-protocol';
 import type { Deployment } from '../deployment.js';
-import { type JobData, Jobs, type ObservedJob } from '../jobs.js';
+import { type JobData, Jobs, type ObservedJob, QUEUES } from '../jobs.js';
 import type { Violation } from '../oracle.js';
 import { ROOT } from '../programs.js';
 import type { Choice, Chooser, TrialResult } from '../trial.js';
 import type { Handler, World } from './handlers.js';
 import { type Ending, OutsideSystem, type Request } from './outside-system.js';
 
-export type Intervention = 'cancel' | 'crash' | 'deploy' | 'repair' | 'restore';
+export type Intervention = 'cancel' | 'crash' | 'deploy' | 'repair' | 'restore' | 'retry' | 'revive';
 
-const WORKFLOW_QUEUES = ['parents', 'workflows'] as const;
 const FAILURES: readonly Ending[] = ['loses its response', 'fails for good', 'is refused'];
 const JOB_KEY = /^kvd\/queue\/\w+\/(?!worker|started|offline|completed)\w+\//;
 const EVENTS_MAX = 300;
@@ -36,6 +36,8 @@ export class EffectTrial {
   /** The current keys of the jobs, and a copy of them. */
   private readonly keys = new Map<string, string>();
   private backup: ReadonlyMap<string, string> | undefined;
+  /** The effects that have been undone, and whose steps have not run again. */
+  private readonly undone = new Set<string>();
   private isWithdrawn = false;
   /** True once the job has ended after its cancellation. */
   private isWithdrawalOver = false;
@@ -55,7 +57,7 @@ export class EffectTrial {
     return this.deployment.operator.queue('parents');
   }
 
-  async run(handler: Handler, choose: Chooser): Promise<TrialResult> {
+  async run(handler: Handler, attempts: number, choose: Chooser): Promise<TrialResult> {
     const { deployment, world, jobs, keys } = this;
     await deployment.beginTrial();
     deployment.handle = async (_queue, job) => {
@@ -69,7 +71,7 @@ export class EffectTrial {
       else if (JOB_KEY.test(key)) keys.set(key, value);
     };
     this.outside.onRequest = (request) => this.onRequest(request);
-    await deployment.apply(op.enqueue('parents', { path: ROOT, input: '' }, { id: ROOT, attempts: 5 }));
+    await deployment.apply(op.enqueue('parents', { path: ROOT, input: '' }, { id: ROOT, attempts }));
     await this.explore(choose);
     const result = { violation: this.violation, trace: [...this.trace] };
     await deployment.endTrial(jobs.all.filter(({ state }) => state !== 'deleted'));
@@ -83,6 +85,8 @@ export class EffectTrial {
   private onRequest({ action, effect }: Request): void {
     this.trace.push(`  ${action} ${effect} begins`);
     if (action === 'do' && this.isWithdrawalOver) this.report(`${effect} begins after the withdrawal`);
+    if (action === 'undo') this.undone.add(effect);
+    else this.undone.delete(effect);
     const isUnderWay = [...this.outside.pending].some((each) => each.effect === effect);
     if (action === 'undo' && isUnderWay) this.report(`the compensation of ${effect} overtakes its step`);
   }
@@ -115,9 +119,7 @@ export class EffectTrial {
   private events(): Choice[] {
     const { deployment, jobs } = this;
     const { cluster } = deployment;
-    const commits = WORKFLOW_QUEUES.flatMap(
-      (queue) => cluster.held.find(({ owner }) => owner === queue) ?? [],
-    );
+    const commits = QUEUES.flatMap((queue) => cluster.held.find(({ owner }) => owner === queue) ?? []);
     const timerMs = Math.min(...jobs.timers.values());
     const fireTimer = (): Promise<unknown> => {
       cluster.wallMs = Math.max(cluster.wallMs, timerMs);
@@ -128,7 +130,7 @@ export class EffectTrial {
         label: `the worker of ${commit.owner} commits`,
         run: () => cluster.commit(commit),
       })),
-      ...WORKFLOW_QUEUES.filter((queue) => jobs.inState('waiting', queue).length > 0).map((queue) => ({
+      ...QUEUES.filter((queue) => jobs.inState('waiting', queue).length > 0).map((queue) => ({
         label: `dispatch in ${queue}`,
         run: () => deployment.dispatch(queue),
       })),
@@ -178,6 +180,14 @@ export class EffectTrial {
         return this.backup === undefined
           ? offer(root.state !== 'done', 'a backup is taken', () => (this.backup = new Map(this.keys)))
           : offer(true, 'the backup is restored', () => this.restore());
+      case 'retry':
+        return offer(root.state === 'failed', 'retry()', () =>
+          cluster.until(queue.retry(ROOT).catch(unlessRefusal)),
+        );
+      case 'revive':
+        return offer(root.state === 'failed' && this.isWithdrawn, "retry() from 'kvd:cancel'", () =>
+          cluster.until(this.revive().catch(unlessRefusal)),
+        );
       case 'repair': {
         if (root.state !== 'failed') return [];
         if (!this.isWithdrawn) return offer(true, 'requestCancel()', () => this.withdraw());
@@ -194,9 +204,15 @@ export class EffectTrial {
     this.isWithdrawn = await this.deployment.cluster.until(this.queue.requestCancel(ROOT));
   }
 
+  private async revive(): Promise<void> {
+    await this.queue.retry(ROOT, { from: 'kvd:cancel' });
+    this.isWithdrawn = false;
+    this.isWithdrawalOver = false;
+  }
+
   private async loseWorkers(): Promise<void> {
     this.hasFault = true;
-    for (const queue of WORKFLOW_QUEUES) await this.deployment.replaceWorker(queue, 'lost');
+    for (const queue of QUEUES) await this.deployment.replaceWorker(queue, 'lost');
   }
 
   /** Replaces the jobs with those of the backup. The clock, the log and the outside system go on. */
@@ -220,6 +236,8 @@ export class EffectTrial {
       return this.report(`the job stays ${root?.state}`);
     this.isWithdrawalOver = this.isWithdrawn;
     if (this.isWithdrawn && !root.cancelRequested) this.report('the job does not show its cancellation');
+    if (root.state === 'done')
+      for (const effect of this.undone) this.report(`the job has completed, although ${effect} is undone`);
     for (const [effect, count] of this.outside.effects) {
       if (count > 1) this.report(`${effect} has happened ${count} times`);
       const owner = await this.viewOf(this.jobs.at(this.world.owners.get(effect) as string) as ObservedJob);

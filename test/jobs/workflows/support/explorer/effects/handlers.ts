@@ -1,5 +1,5 @@
 /** Handlers that follow the guide, and whose steps send requests to an outside system. */
-import { type Job, PermanentError } from '@kvd/client';
+import { type Job, op, PermanentError } from '@kvd/client';
 import type { JobData } from '../jobs.js';
 import type { OutsideSystem, Request } from './outside-system.js';
 
@@ -72,6 +72,29 @@ export function child(path: string, body: Handler, id?: string): Handler {
   return (job, world) => {
     world.children.set(path, body);
     return job.call(path, 'workflows', { path, input: '' } satisfies JobData, { id });
+  };
+}
+
+/** Adds a workflow in a transaction, and does not wait for it. */
+export function added(path: string, body: Handler): Handler {
+  return (job, world) => {
+    world.children.set(path, body);
+    return job.transact(path, op.enqueue('workflows', { path, input: '' } satisfies JobData));
+  };
+}
+
+/** A child of `work()` without steps, which passes `job.signal` to its request. */
+export function plainChild(effect: string): Handler {
+  const send: Handler = async (job, { outside, owners }) => {
+    owners.set(effect, effect);
+    const ending = await outside.send('do', effect, job.id, job.signal);
+    if (ending === 'succeeds') return;
+    job.signal.throwIfAborted();
+    throw new (ending === 'fails for good' ? PermanentError : Error)(`${effect} ${ending}`);
+  };
+  return (job, world) => {
+    world.children.set(effect, send);
+    return job.call(effect, 'plain', { path: effect, input: '' } satisfies JobData);
   };
 }
 

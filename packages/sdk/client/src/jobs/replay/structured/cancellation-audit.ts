@@ -2,7 +2,7 @@
  * Decides whether a canceled job has ended cleanly, or needs a person. No I/O.
  *
  * Rule J18: a cancellation is clean if the handler throws it, no compensation has failed or was skipped, and a compensation has followed
- *   every step that has failed for good meanwhile.
+ *   every step that has failed for good meanwhile, or whose failure the cancellation has replaced (rule R2).
  * Why the last condition: such a step may have had its effect, and the handler only sees the cancellation.
  */
 import { isError } from '@kvd/store-protocol';
@@ -16,7 +16,7 @@ export class CancellationAudit {
   /** Until which outcome the calls of each scope count as its reaction to a failure. The job's cancellation has no end. */
   private readonly reactsUntil = new WeakMap<Scope, number>();
   /** The unprotected effects among those calls. */
-  private readonly reactions: Call[] = [];
+  private readonly reactions = new Set<Call>();
   private hasSkippedBranches = false;
 
   isReacting(scope: Scope, clock: number): boolean {
@@ -25,7 +25,7 @@ export class CancellationAudit {
 
   onCalled(call: Call): void {
     if (call.isEffect && !call.mayCompensate && this.isReacting(scopeOf(call), call.begunAt))
-      this.reactions.push(call);
+      this.reactions.add(call);
   }
 
   /** The handler calls `job.race()` or `job.all()` in a scope that a request to cancel has reached. */
@@ -41,15 +41,20 @@ export class CancellationAudit {
       this.reactsUntil.set(scope, Math.max(until, this.reactsUntil.get(scope) ?? until));
   }
 
-  get hasSkippedCompensation(): boolean {
-    return this.hasSkippedBranches || this.reactions.some(isRejected);
+  /** True for an unprotected effect that was called in reaction to a failure, and so may be meant as a compensation. */
+  isReaction(call: Call): boolean {
+    return this.reactions.has(call);
   }
 
-  /** The first of these calls that has failed for good after its cancellation, if no compensation has followed. */
-  uncompensatedAmong(calls: readonly Call[]): Call | undefined {
+  get hasSkippedCompensation(): boolean {
+    return this.hasSkippedBranches || this.reactions.values().some(isRejected);
+  }
+
+  /** The first of these calls that has failed for good unknown to the handler, if no compensation has followed. A retry has forgotten the failures of `reopened`. */
+  uncompensatedAmong(calls: readonly Call[], reopened: readonly string[]): Call | undefined {
     const isCompensation = (call: Call): boolean => call.isEffect && call.mayCompensate;
     const lastCompensationAt = calls.findLast(isCompensation)?.begunAt ?? -1;
-    return calls.find((call) => hasFailedMeanwhile(call) && call.settledAt > lastCompensationAt);
+    return calls.find((call) => hasHiddenFailure(call, reopened) && call.settledAt > lastCompensationAt);
   }
 }
 
@@ -63,8 +68,8 @@ function isRejected({ failure, loss }: Call): boolean {
 }
 
 /** The cancellation of a step that has begun has that step's last error as its cause. */
-function hasFailedMeanwhile(call: Call): boolean {
+function hasHiddenFailure(call: Call, reopened: readonly string[]): boolean {
   const { error } = call.failure ?? {};
   if (!(call instanceof StepCall) || call.isInterruptible || !isError(error)) return false;
-  return isCancellation(error) && Object.hasOwn(error, 'cause');
+  return isCancellation(error) && (Object.hasOwn(error, 'cause') || reopened.includes(call.id));
 }

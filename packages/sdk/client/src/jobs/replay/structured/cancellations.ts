@@ -14,6 +14,7 @@ import { StepCall } from '../steps.js';
 import type { TurnContext } from '../turns.js';
 import { ignoreIfUnhandled } from '../unhandled.js';
 import { WaitCall } from '../wait-call.js';
+import type { CancellationAudit } from './cancellation-audit.js';
 import { describeCall, type Scope, scopeOf } from './scope.js';
 
 interface Cancellation {
@@ -36,7 +37,10 @@ export class Cancellations {
   /** The cancellations whose held calls reject in the next turn. */
   private readonly due = new Set<Cancellation>();
 
-  constructor(private readonly context: TurnContext) {}
+  constructor(
+    private readonly context: TurnContext,
+    private readonly audit: CancellationAudit,
+  ) {}
 
   get hasWork(): boolean {
     return this.uninterrupted.length > 0 || this.due.size > 0;
@@ -173,7 +177,8 @@ export class Cancellations {
       for (const call of held.splice(0)) {
         // A child may have failed in its compensation, so what it has thrown is the cause.
         const ofChild = call.type === 'child' ? (call.failure?.error as KvdError | undefined) : undefined;
-        if (loss === undefined && ofChild === undefined) context.skippedCalls.add(call);
+        if (loss === undefined && ofChild === undefined && this.audit.isReaction(call))
+          context.skippedCalls.add(call);
         call.failure = {
           error:
             ofChild === undefined

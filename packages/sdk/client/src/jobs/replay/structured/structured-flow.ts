@@ -62,7 +62,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     private readonly context: TurnContext,
     private readonly turns: Turns,
   ) {
-    this.cancellations = new Cancellations(context);
+    this.cancellations = new Cancellations(context, this.audit);
   }
 
   /** True for a canceled sleep or wait for a signal, which receives no outcome (rule H3). */
@@ -311,7 +311,8 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
       (error) => this.cleanupErrors.has(error) && !isCancellation(error),
     );
     if (hasFailedCleanup || this.audit.hasSkippedCompensation) return { isIncomplete: true };
-    const step = this.audit.uncompensatedAmong(this.context.calls.calls);
+    const { calls, store } = this.context;
+    const step = this.audit.uncompensatedAmong(calls.calls, store.appliedRetry?.steps ?? []);
     return step === undefined ? {} : { uncompensated: step.id.slice(0, NAME_SHOWN_MAX) };
   }
 

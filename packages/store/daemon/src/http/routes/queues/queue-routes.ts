@@ -68,7 +68,7 @@ export async function listJobs(queue: QueueCall): Promise<void> {
   const { query } = queue;
   const state = stateParameter(queue, 'state');
   const maxJobs = query.limit() || Number.POSITIVE_INFINITY;
-  const canceled = query.has('canceled') ? query.flag('canceled') : undefined;
+  const canceled = query.has('canceled') || state === 'failed' ? query.flag('canceled') : undefined;
   const pageLimit = canceled === undefined ? Math.min(maxJobs, JOB_PAGE_MAX) : JOB_PAGE_MAX;
   const consistency = query.consistency();
   // This read only provides the revision for the response header, and fails before the response has begun.
