@@ -125,7 +125,13 @@ test('a replica that recorded a wrong revision for its purge repairs itself from
   erase(roles);
   cluster.until(() => state.erasures.completedThrough === 1);
   Object.assign(replica.ports.purger ?? {}, { purgedRevision: 1_000 });
-  replica.log.internals.stateManager.trust.onDiverged('injected', leader);
+  replica.log.internals.stateManager.trust.dispatch({
+    type: 'diverged',
+    divergence: { isSplit: false, isLogIntact: true, slot: 1, index: 0, agreedIndex: 0, clusterVersion: 0 },
+    reason: 'injected',
+    isBug: false,
+    from: leader,
+  });
   cluster.until(() => events.includes('snapshot-installed'));
   t.ok(events.includes('snapshot-aborted'));
   write(roles, 1);

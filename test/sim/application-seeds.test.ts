@@ -2,9 +2,11 @@
  * Tests the log with machines that are not kvd's: random runs must pass, and planted bugs must be found. KVD_TEST_SEED and
  * KVD_TEST_RUNS set the first seed, and the number of seeds for each machine.
  */
+import type { TrustEvent } from '@kvd/log-core';
 import type { MachineReplica, MachineState } from '@kvd/machine';
 import {
   type Application,
+  overrideProperty,
   PLANTED_BUGS,
   type ReplicaOverrides,
   runApplication,
@@ -139,6 +141,14 @@ function inState(plant: (state: MachineState) => unknown): ReplicaOverrides {
   return { machineReplica: ({ state }) => void (state !== null && plant(state)) };
 }
 
+/** Changes the events that reach the table of the state's trust. An event that becomes null is dropped. */
+function alterTrustEvents({ log }: MachineReplica, alter: (event: TrustEvent) => TrustEvent | null): void {
+  wrap(log.internals.stateManager.trust, 'dispatch', (dispatch) => (event) => {
+    const altered = alter(event);
+    if (altered !== null) dispatch(altered);
+  });
+}
+
 /** Plants a bug in each metadata that a replica loads. */
 function inMetadata(plant: (metadata: MachineState['metadata']) => unknown): ReplicaOverrides {
   const planted = new WeakSet();
@@ -223,7 +233,7 @@ finds(
 finds(
   'a restarted replica serves before its history is confirmed',
   /^S12/,
-  inReplica(({ log }) => Object.defineProperty(log.internals.serving, 'isConfirmed', { value: true })),
+  inReplica(({ log }) => overrideProperty(log.internals.stateManager.trust, 'isConfirmed', () => true)),
   'restored directories',
 );
 finds(
@@ -306,30 +316,26 @@ finds(
 finds(
   'a copy of a state votes',
   /^S12: .* has the right state, and is overruled/,
-  inReplica(({ log }) =>
-    wrap(log.internals.stateManager.divergence.provenance, 'markAsCopy', () => () => undefined),
-  ),
+  inReplica((replica) => alterTrustEvents(replica, (event) => (event.type === 'copy-begun' ? null : event))),
   HOLDING_STORED,
   CONTESTS,
 );
 finds(
   'every snapshot counts as agreed',
   /^S12: .* has the right state, and is overruled/,
-  inReplica(({ log }) =>
-    Object.defineProperty(log.internals.stateManager.divergence.provenance, 'agreedThrough', {
-      get: () => Number.POSITIVE_INFINITY,
-      set() {},
-    }),
-  ),
+  inReplica(({ log }) => wrap(log.internals.stateManager.trust, 'isAgreed', () => () => true)),
   HOLDING_STORED,
   CONTESTS,
 );
 finds(
   'agreement on the history ends a contest about the contents',
   /^S12: .* serves its corrupt state again/,
-  inReplica(({ log }) =>
-    wrap(log.internals.stateManager.divergence.confirmation, 'isDecisive', () => () => true),
-  ),
+  inReplica((replica) => {
+    wrap(replica.log.internals.stateManager.trust, 'isDecisive', () => () => true);
+    alterTrustEvents(replica, (event) =>
+      event.type === 'matched-majority' ? { ...event, hasContents: true } : event,
+    );
+  }),
   HOLDING_STORED,
   CONTESTS,
 );
@@ -337,7 +343,7 @@ finds(
   'a restart forgets that a contest is about the contents',
   /^S12: .* serves its corrupt state again/,
   inReplica(({ log: { internals } }) => {
-    const { contest } = internals.stateManager.divergence.confirmation;
+    const { contest } = internals.stateManager.trust;
     if (contest !== null) Object.assign(contest, { isAboutContents: false });
   }),
   HOLDING_STORED,
@@ -346,8 +352,11 @@ finds(
 finds(
   'a copy never votes again',
   /still counts as a copy/,
-  inReplica(({ log }) =>
-    wrap(log.internals.stateManager.divergence.provenance, 'onAgreed', () => () => undefined),
+  inReplica((replica) =>
+    alterTrustEvents(replica, (event) => {
+      if (event.type === 'agreed') return null;
+      return event.type === 'snapshot-loaded' ? { ...event, isAgreed: false } : event;
+    }),
   ),
 );
 finds(

@@ -129,7 +129,7 @@ function addLogLayer(context: ReplicaContext, built: Built): LogLayer {
   const { node, logDriver, tracer } = context;
   const repairer = new HistoryRepairer({
     ...context,
-    isDisputed: () => built().stateManager.isDisputed,
+    isDisputed: () => built().stateManager.trust.isDisputed,
     isNeeded: (slot) => built().stateManager.history.isNeeded(slot),
     onLost: (slot, throughSlot, reason) =>
       built().stateManager.history.onSlotsLost(slot, throughSlot, reason),

@@ -35,6 +35,7 @@ export function createHandle(deps: HandleDependencies): LogHandle {
       },
     },
     leadership: leadershipOf(deps),
+    trust: deps.stateManager.trust,
     serving: deps.serving,
     cluster: clusterOf(deps),
     peers: peersOf(deps),
@@ -158,13 +159,13 @@ function stateOf({ stateManager, freshness }: HandleDependencies): LogState {
   return {
     hasCompared: (slot) => stateManager.divergence.hasCompared(slot),
     get isDisputed() {
-      return stateManager.isDisputed;
+      return stateManager.trust.isDisputed;
     },
     get isHistoryConfirmed() {
-      return stateManager.isHistoryConfirmed;
+      return stateManager.trust.isLogConfirmed;
     },
     get isCopy() {
-      return stateManager.divergence.provenance.isCopy;
+      return stateManager.trust.isCopy;
     },
     onContested: (index) => stateManager.divergence.onServiceContested(index),
     onDiverged: (index, isSplit) => stateManager.divergence.onServiceDiverged(index, isSplit),

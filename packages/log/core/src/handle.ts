@@ -19,6 +19,7 @@ export interface LogHandle {
   readonly requests: LogRequests;
   readonly loop: LogLoop;
   readonly leadership: LogLeadership;
+  readonly trust: LogTrust;
   readonly serving: LogServing;
   readonly cluster: LogCluster;
   readonly peers: LogPeers;
@@ -81,6 +82,24 @@ export interface LogLeadership {
   handOver(by: string): boolean;
   /** On the leader: the cluster time that the next batch carries (cluster-clock.ts). */
   clusterMs(): ClusterMs;
+}
+
+/** Whether the state may be used. Every member derives from the table in state/state-trust.ts, and is always current. */
+export interface LogTrust {
+  /** Why the replica serves no requests, or null if it does. Its state has failed or diverged, or is stuck. */
+  readonly refusal: ServingRefusal | null;
+  /** False until the other replicas have confirmed this one's state (S12). Until then, it serves only stale reads. */
+  readonly isConfirmed: boolean;
+  /** True if the state is confirmed, and there is no refusal. */
+  readonly mayServe: boolean;
+  /** True while this replica's log or state is known to differ from another's. */
+  readonly isDisputed: boolean;
+  /** True if the digests show that this replica has the cluster's log, whatever the service's own comparison finds. */
+  readonly isLogConfirmed: boolean;
+  /** True if the state is confirmed and not disputed, so that an archive or a peer may take its records. */
+  readonly mayShareLog: boolean;
+  /** True if the state comes from a peer's snapshot, and no majority has agreed on it since. */
+  readonly isCopy: boolean;
 }
 
 /** What this replica may serve from its state. */

@@ -22,6 +22,7 @@ export * from './wire/peer-messages.js';
 export * from './live-trace/step.js';
 export { ApplyError, type ApplyFailure } from './state/apply-failure.js';
 export type { Divergence } from './state/digest-voting.js';
+export type { TrustEvent } from './state/state-trust.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';
 export * from './wire/peer-codec.js';

@@ -271,7 +271,7 @@ export class MainLoop {
     if (error !== null) {
       node.killRole('proposer');
       requests.onStateDistrusted();
-      service.onStateDistrusted(stateManager.unusableReason, divergence);
+      service.onStateDistrusted(stateManager.trust.unusableReason, divergence);
       ports.listeners?.onFailure?.({ kind: 'state', error });
     } else {
       service.onStateReplaced();

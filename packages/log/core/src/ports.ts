@@ -19,6 +19,7 @@ import type {
   Value,
 } from '@kvd/paxos';
 import type { ClusterMs } from '@kvd/protocol';
+import type { Divergence } from './state/digest-voting.js';
 import type { LogEvent } from './log-events.js';
 import type { LeaderBallot } from './wire/batch.js';
 import type { SlotStage, Step } from './live-trace/step.js';
@@ -193,13 +194,14 @@ export interface SnapshotInstaller {
    * incomplete contents) the current state is kept. Otherwise appliedThrough and durableThrough are `slot`.
    *
    * A state that takes long to load calls `onStored` after the synced step, so that the log can continue meanwhile.
+   * With a `divergence`, the current state is wrong, and no part of it may be kept because it seems to be up to date.
    */
-  finish(slot: Slot, done: Done<void>, onStored?: () => void): void;
+  finish(slot: Slot, done: Done<void>, onStored?: () => void, divergence?: Divergence | null): void;
   abort(): void;
 }
 
 /**
- * What comparisons of states (S12) must remember across a restart:
+ * What the table in state/state-trust.ts must remember across a restart:
  * - `state-copied`: the state is a copy of a peer's, on which no majority has agreed yet.
  * - `state-contested`: states differ, and no majority has decided yet.
  * - `contents-contested`: only hashes of the contents can decide that contest.

@@ -38,7 +38,8 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
   const { node, identity, neighbors } = deps;
   const stopped = whyStopped(deps);
   if (stopped !== '') return sentences(stopped, deps.logDriver.failureMessage);
-  const { unusableReason, isLoadingSnapshot } = deps.stateManager;
+  const { trust, divergence, isLoadingSnapshot } = deps.stateManager;
+  const { unusableReason, contest } = trust;
   if (unusableReason !== '' || isLoadingSnapshot)
     return sentences(
       unusableReason,
@@ -55,17 +56,16 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
   if (node.leader !== identity.replicaId && !neighbors.has(node.leader))
     return `the leader, replica ${node.leader}, is not responding`;
   if (deps.versions.isBelowMinimum) return deps.versions.belowMinimumReason;
-  const { confirmation, provenance, lacksContentHash, contestedIndex } = deps.stateManager.divergence;
-  const place =
-    contestedIndex === null ? `after slot ${confirmation.contest?.slot}` : `at index ${contestedIndex}`;
-  if (confirmation.contest !== null || contestedIndex !== null)
+  const { contestedIndex } = trust.current;
+  const place = contestedIndex === null ? `after slot ${contest?.slot}` : `at index ${contestedIndex}`;
+  if (contest !== null || contestedIndex !== null)
     return sentences(
       `the states of the replicas differ ${place}, and no majority of the voters has decided which is right`,
-      lacksContentHash ? "this replica's hash() fails or is missing, so it does not count" : '',
-      provenance.isCopy ? "this replica's state is a mere copy of a peer's, so it does not count" : '',
+      divergence.lacksContentHash ? "this replica's hash() fails or is missing, so it does not count" : '',
+      trust.isCopy ? "this replica's state is a mere copy of a peer's, so it does not count" : '',
       'if a voter is down, start it with the same program, and otherwise recover the cluster from the replica that you trust',
     );
-  return deps.serving.isConfirmed ? '' : 'it is waiting for the other replicas to confirm its history';
+  return trust.isConfirmed ? '' : 'it is waiting for the other replicas to confirm its history';
 }
 
 function whyNoLeader(deps: ReadinessSources, roleReason: string): string {

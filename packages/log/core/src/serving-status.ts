@@ -26,10 +26,7 @@ export const WITNESS_REFUSAL = unavailable('a witness keeps no state');
 
 export interface ServingStatusDependencies
   extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'logDriver' | 'killedRoles'> {
-  readonly stateManager: Pick<
-    StateManager,
-    'unusableReason' | 'snapshots' | 'isBehindLog' | 'history' | 'divergence'
-  >;
+  readonly stateManager: Pick<StateManager, 'trust' | 'snapshots' | 'isBehindLog' | 'history'>;
 }
 
 export class ServingStatus {
@@ -99,8 +96,7 @@ export class ServingStatus {
 
   /** Why the replica serves no requests, or null if it does. */
   get refusal(): ServingRefusal | null {
-    const { unusableReason } = this.deps.stateManager;
-    return unusableReason === '' ? null : { code: 'KVD_STATE_DIVERGED', message: unusableReason };
+    return this.deps.stateManager.trust.refusal;
   }
 
   /** Why this replica's own state cannot be read now, or null if it can. */
@@ -135,7 +131,9 @@ export class ServingStatus {
   /** True if this replica's state cannot be read at all, not even by stale reads. */
   private get isUnreadable(): boolean {
     const { options, stateManager, killedRoles } = this.deps;
-    return (options.witness ?? false) || stateManager.unusableReason !== '' || killedRoles.has('learner');
+    return (
+      (options.witness ?? false) || stateManager.trust.unusableReason !== '' || killedRoles.has('learner')
+    );
   }
 
   get isStateBehindLog(): boolean {
@@ -148,8 +146,7 @@ export class ServingStatus {
 
   /** False until the other replicas have confirmed this one's history (S12). Until then, it serves only stale reads. */
   get isConfirmed(): boolean {
-    const { confirmation, contestedIndex } = this.deps.stateManager.divergence;
-    return confirmation.isConfirmed && contestedIndex === null;
+    return this.deps.stateManager.trust.isConfirmed;
   }
 }
 

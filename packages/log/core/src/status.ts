@@ -34,7 +34,7 @@ export function describeStatus(deps: StatusSources): LogStatus {
   const { node, logDriver, identity, ports, options } = deps;
   const { phase, votes, isBootstrapped, leader, ballot, clusterId } = node.status();
   const { state } = ports;
-  const { applyFailure } = deps.stateManager;
+  const { stuckOn } = deps.stateManager.trust;
   const { copying } = deps.stateManager.snapshots;
   const [role, reason] = roleOf(deps, phase, votes, isBootstrapped);
   const notReady = whyNotReady(deps, reason);
@@ -57,7 +57,7 @@ export function describeStatus(deps: StatusSources): LogStatus {
     ready: notReady === '',
     ...(notReady !== '' && { whyNotReady: notReady }),
     ...(catchingUp !== '' && { catchingUp }),
-    ...(applyFailure !== null && { applyFailure }),
+    ...(stuckOn !== null && { applyFailure: stuckOn.failure }),
     // The Paxos roles that chaos testing has killed.
     down: [...deps.killedRoles],
     pendingRequests: deps.requests.unanswered,
@@ -90,7 +90,8 @@ function roleOf(
   if (stopped !== '') return ['stopped', stopped];
   if (!isBootstrapped) return ['founding', foundingReason(deps)];
   if (!votes) return ['learner', learnerReason(deps)];
-  if (deps.stateManager.unusableReason !== '') return ['follower', deps.stateManager.unusableReason];
+  if (deps.stateManager.trust.unusableReason !== '')
+    return ['follower', deps.stateManager.trust.unusableReason];
   if (phase === 'leading') return ['leader', ''];
   if (deps.options.witness) return ['witness', ''];
   const why = deps.serving.isStateBehindLog ? WAITING_FOR_SNAPSHOT : '';

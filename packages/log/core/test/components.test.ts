@@ -218,6 +218,7 @@ function receiverOfNothing(): { receiver: SnapshotReceiver; asked: ReplicaId[]; 
       whyUnwanted: () => '',
       delaysInstall: () => false,
       beforeInstall: () => '',
+      divergence: () => null,
       onStored: () => undefined,
       onInstalled: () => undefined,
       onRefused: () => undefined,

@@ -56,6 +56,7 @@ function transfer({ roundTripTicks = 16, mibPerTick = 1, isLost = (_count: numbe
       whyUnwanted: () => '',
       delaysInstall: () => false,
       beforeInstall: () => '',
+      divergence: () => null,
       onStored() {},
       onInstalled: () => (isInstalled = true),
       onRefused() {},

@@ -19,7 +19,6 @@ import {
   type MembersRequest,
   type MembersResponse,
   messageOf,
-  supports,
   withCause,
 } from '@kvd/protocol';
 import type {
@@ -234,14 +233,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       },
       onStateReplaced: () => this.mode.onStateReplaced(),
       onStateDistrusted: (_reason, divergence) => {
-        if (divergence === undefined || this.state === null) return;
-        this.state.loader.hasDiverged = true;
-        this.state.loader.hasLogDiverged = divergence.isLogIntact !== true;
-        const agreedThrough = supports(this.handle.cluster.version, 'agreed-outcomes')
-          ? Number.POSITIVE_INFINITY
-          : divergence.agreedIndex;
-        this.state.loader.trustedThrough = divergence.isLogIntact === true ? agreedThrough : 0;
-        this.mode.onDiverged(divergence);
+        if (divergence !== undefined && this.state !== null) this.mode.onDiverged(divergence);
       },
       describeDivergence: (divergence) =>
         `the same commands have left it in another state than the majority ${placeOf(divergence)}. ${CHECK_THE_PROGRAM}`,

@@ -6,6 +6,7 @@ import type { ConfigurationAt, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos'
 import type { MembershipManager } from '../membership/membership.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { Applier } from '../state/applier.js';
+import type { TrustKeeper } from '../state/trust-keeper.js';
 import type { HistoryRepairer } from './history-repairer.js';
 import { LogTruncator, MARK_HISTORY_MS } from './log-truncator.js';
 import type { Retention } from './retention.js';
@@ -18,6 +19,7 @@ export interface HistoryManagerDependencies
   readonly membership: Pick<MembershipManager, 'heldThrough' | 'progress' | 'wantsProposalPause'>;
   readonly repairer: Pick<HistoryRepairer, 'lostThrough'>;
   readonly applier: Pick<Applier, 'damage' | 'isTakingSnapshot'>;
+  readonly trust: Pick<TrustKeeper, 'current' | 'dispatch'>;
   readonly retention: Retention;
   /** The first slot that a peer which is receiving a snapshot will need next. */
   readonly snapshotNeedsFrom: () => Slot;
@@ -27,7 +29,7 @@ export class HistoryManager {
   readonly truncator: LogTruncator;
 
   constructor(private readonly deps: HistoryManagerDependencies) {
-    const { state, log, stateFlags } = deps.ports;
+    const { state, log } = deps.ports;
     this.truncator = new LogTruncator(
       deps.options.snapshotSlots,
       deps.toTicks(MARK_HISTORY_MS),
@@ -41,10 +43,10 @@ export class HistoryManager {
         quorumDurableThrough: () => deps.membership.progress.quorumDurableThrough,
         serviceTruncatesThrough: () => deps.service.truncateThrough?.() ?? 0,
         lostThrough: () => deps.repairer.lostThrough,
+        divergedThrough: () => deps.trust.current.logDivergedThrough,
         markHistory: (slot) => log.history?.markHistory(slot),
       },
     );
-    if (stateFlags?.has('log-diverged') === true) this.truncator.divergedThrough = state.durableThrough;
   }
 
   /** Called only while both the state and the log are healthy. */
@@ -52,16 +54,6 @@ export class HistoryManager {
     this.truncator.tick();
     this.coverLostSlots();
     this.forgetDivergedLog();
-  }
-
-  /**
-   * Records that the history through this slot must be deleted once a snapshot has been installed there. After a crash,
-   * nothing else would show that. (L14)
-   * @throws if the disk fails
-   */
-  markDiverged(slot: Slot): void {
-    this.deps.ports.stateFlags?.set('log-diverged', true);
-    this.truncator.divergedThrough = slot;
   }
 
   /** Which damaged command the replay needs next, and what the operator can do, or '' if there is none. */
@@ -140,11 +132,11 @@ export class HistoryManager {
   }
 
   private forgetDivergedLog(): void {
-    const { divergedThrough } = this.truncator;
-    if (divergedThrough === null || this.deps.logDriver.deletedThrough < divergedThrough) return;
+    const { trust, logDriver } = this.deps;
+    const { logDivergedThrough } = trust.current;
+    if (logDivergedThrough === null || logDriver.deletedThrough < logDivergedThrough) return;
     try {
-      this.deps.ports.stateFlags?.set('log-diverged', false);
-      this.truncator.divergedThrough = null;
+      trust.dispatch({ type: 'diverged-log-deleted' });
     } catch {
       // The next tick tries again.
     }

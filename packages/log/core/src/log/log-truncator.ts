@@ -30,14 +30,14 @@ export interface LogTruncatorHandler {
   serviceTruncatesThrough(): Slot;
   /** The last damaged slot of which no member has a copy, or 0. */
   lostThrough(): Slot;
+  /** The log's slots through this one may not be those of the cluster (S12). Null if there are no such slots. */
+  divergedThrough(): Slot | null;
   markHistory(throughSlot: Slot): void;
 }
 
 export class LogTruncator {
   /** The log's store was told that the slots through this one are history. */
   historyThrough: Slot = 0;
-  /** Until they are deleted: the log's slots through this one may not be those of the cluster (S12). */
-  divergedThrough: Slot | null = null;
   private requestedThrough: Slot = 0;
   /** The retention's `appliedBytes` at the last truncation. */
   private truncatedAtBytes = 0;
@@ -81,7 +81,7 @@ export class LogTruncator {
    * Rule: it does, unless the history has diverged, or it ends before the snapshot and no reader needs it. (L14)
    */
   keepsHistory(slot: Slot): boolean {
-    if (this.divergedThrough !== null) return false;
+    if (this.handler.divergedThrough() !== null) return false;
     return slot <= this.node.chosenThrough || this.hasReadHistory;
   }
 
@@ -154,7 +154,7 @@ export class LogTruncator {
    */
   earlyBound(safeThrough: Slot): Slot {
     const erased = this.handler.serviceTruncatesThrough();
-    const bounds = [erased, erased > 0 ? this.handler.lostThrough() : 0, this.divergedThrough ?? 0];
+    const bounds = [erased, erased > 0 ? this.handler.lostThrough() : 0, this.handler.divergedThrough() ?? 0];
     return Math.max(0, ...bounds.filter((through) => through <= safeThrough));
   }
 

@@ -34,26 +34,3 @@ export class ApplyError extends KvdError {
     this.name = 'ApplyError';
   }
 }
-
-/**
- * Detects that a replica is stuck: applying the same slot has thrown twice, although the state was repaired in between.
- */
-export class ApplyFailureTracker {
-  private last: ApplyError | null = null;
-  private attempts = 0;
-
-  constructor(private readonly state: { readonly appliedThrough: Slot }) {}
-
-  /** Records a failure. Returns true only for the second failure at a slot, so that the caller logs it once. */
-  onFailure(error: ApplyError): boolean {
-    this.attempts = error.failure.slot === this.last?.failure.slot ? this.attempts + 1 : 1;
-    this.last = error;
-    return this.attempts === 2;
-  }
-
-  /** The latest failure at a slot that failed at least twice and is still not applied, or null if there is none. */
-  get stuckOn(): ApplyError | null {
-    const { last } = this;
-    return last !== null && this.attempts >= 2 && this.state.appliedThrough < last.failure.slot ? last : null;
-  }
-}

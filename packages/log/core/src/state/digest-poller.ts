@@ -4,7 +4,6 @@
  */
 import { type Digest, majorityOf, type Member, type Message, type ReplicaId, type Slot } from '@kvd/paxos';
 import type { ReplicaContext } from '../replica-context.js';
-import type { Confirmation } from './confirmation.js';
 import {
   decodeVote,
   encodeVerdict,
@@ -16,6 +15,7 @@ import {
   type Verdict,
   type Vote,
 } from './digest-voting.js';
+import type { TrustView } from './trust-view.js';
 
 /** Without a majority, the leader waits this many times as long as usual, for voters that lag. */
 export const PATIENCE = 5;
@@ -23,7 +23,7 @@ export const PATIENCE = 5;
 export interface DigestPollerDependencies extends Pick<ReplicaContext, 'identity' | 'node' | 'neighbors'> {
   /** While the log grows, a verdict is announced for this long. */
   readonly pollTicks: number;
-  readonly confirmation: Pick<Confirmation, 'isConfirmed' | 'contest' | 'awaitedSlot' | 'isDecisive'>;
+  readonly trust: Pick<TrustView, 'areDigestsConfirmed' | 'contest' | 'awaitedSlot' | 'isDecisive'>;
   readonly voters: () => readonly Member[];
   /** This replica's digest after the slot, or null if it has taken none. */
   readonly ownDigest: (slot: Slot) => Vote | null;
@@ -57,7 +57,7 @@ export class DigestPoller {
     const { poll } = this;
     if (poll === null) return;
     poll.announcedTicks += 1;
-    if (poll.announcedTicks === this.deps.pollTicks && !this.deps.confirmation.isConfirmed) this.count(poll);
+    if (poll.announcedTicks === this.deps.pollTicks && !this.deps.trust.areDigestsConfirmed) this.count(poll);
   }
 
   /** Called in each pass of the main loop. */
@@ -125,9 +125,9 @@ export class DigestPoller {
   private get isPollDue(): boolean {
     const { poll } = this;
     if (poll === null) return true;
-    const { node, confirmation, pollTicks } = this.deps;
+    const { node, trust, pollTicks } = this.deps;
     if (poll.slot === node.chosenThrough) return false;
-    if (poll.isOutdated || poll.slot < confirmation.awaitedSlot) return true;
+    if (poll.isOutdated || poll.slot < trust.awaitedSlot) return true;
     return poll.announcedTicks >= (poll.verdict.type === 'majority' ? pollTicks : PATIENCE * pollTicks);
   }
 
@@ -153,7 +153,7 @@ export class DigestPoller {
 
   /** Announces the verdict that the responses so far allow, and acts on it. */
   private count(poll: Poll): void {
-    const { node, confirmation } = this.deps;
+    const { node, trust } = this.deps;
     const own = this.deps.ownDigest(poll.slot);
     if (own === null || !node.isLeading) return;
     poll.verdict = this.verdictOf(poll, own);
@@ -163,16 +163,16 @@ export class DigestPoller {
       poll.announcedTicks = 0;
       node.verdict = { slot: poll.slot, hash };
       // After a split this replica stops leading, and after a start the followers wait to be confirmed.
-      if (poll.verdict.type === 'split' || (!confirmation.isConfirmed && hash !== ''))
+      if (poll.verdict.type === 'split' || (!trust.areDigestsConfirmed && hash !== ''))
         node.step({ type: 'send-heartbeat' });
     }
     this.deps.onVerdict(poll.slot, poll.verdict);
   }
 
   private verdictOf({ responses, announcedTicks, verdict: earlier }: Poll, own: Vote): Verdict {
-    const { identity, neighbors, confirmation, pollTicks } = this.deps;
+    const { identity, neighbors, trust, pollTicks } = this.deps;
     const voters = this.deps.voters();
-    const ownVote = confirmation.isDecisive(own) ? own : null;
+    const ownVote = trust.isDecisive(own) ? own : null;
     const responseOf = (id: ReplicaId): Vote | null | undefined =>
       id === identity.replicaId ? ownVote : responses.get(id);
     const dataVoters = voters.filter(({ role }) => role === 'voter');
@@ -180,13 +180,13 @@ export class DigestPoller {
       dataVoters.flatMap(({ replicaId }) => responseOf(replicaId) ?? []),
       dataVoters.length,
     );
-    const { contest } = confirmation;
+    const { contest } = trust;
     const isAboutContents = contest?.isAboutContents === true;
     if (result.type === 'split') return result;
     if (result.type === 'contested')
       return { type: 'contested', isAboutContents: isAboutContents || result.isAboutContents };
     for (const verdict of [result, earlier])
-      if (verdict.type === 'majority' && confirmation.isDecisive(verdict.digest)) return verdict;
+      if (verdict.type === 'majority' && trust.isDecisive(verdict.digest)) return verdict;
     if (contest !== null) return { type: 'contested', isAboutContents };
     // Witnesses and voters without a usable state abstain. Waiting long for more than a majority would cost availability.
     const responded = voters.filter(({ replicaId }) => responseOf(replicaId) !== undefined).length;
@@ -194,7 +194,7 @@ export class DigestPoller {
       announcedTicks < pollTicks &&
       dataVoters.some((voter) => responseOf(voter.replicaId) === undefined && neighbors.find(voter));
     const isSupported =
-      confirmation.isConfirmed || (responded >= majorityOf(voters.length) && !expectsResponse);
+      trust.areDigestsConfirmed || (responded >= majorityOf(voters.length) && !expectsResponse);
     const digest: StateDigest = { history: own.history, contents: own.contents };
     return isSupported ? { type: 'uncontested', digest } : UNDECIDED;
   }

@@ -33,11 +33,13 @@ export interface Divergence {
   /** True if no state has a majority. Otherwise the majority has another state than this replica. */
   readonly isSplit: boolean;
   /** True if this replica has applied the same slots as the majority, so that only its state is wrong. */
-  readonly isLogIntact?: boolean;
+  readonly isLogIntact: boolean;
   readonly slot: Slot;
   /** The states differed at `index`. They were last seen to agree at `agreedIndex`, which is 0 if this process never saw that. */
   readonly index: number;
   readonly agreedIndex: number;
+  /** The cluster version when the divergence was found. */
+  readonly clusterVersion: number;
 }
 
 export const UNDECIDED = { type: 'undecided' } as const;

@@ -3,14 +3,12 @@
  *
  * The leader runs *comparisons* (digest-poller.ts). Its heartbeats name a slot, each replica takes a digest of its state
  * after that slot, and the voters send theirs with their responses. The heartbeats then also carry the verdict
- * (digest-voting.ts). This class takes the digests and compares them with the verdicts. The outcome decides whether the
- * state is served (confirmation.ts), and whether it counts as an opinion of its own (provenance.ts).
+ * (digest-voting.ts). This class takes the digests and compares them with the verdicts. What it finds goes to the table in
+ * state-trust.ts, which decides whether the state is served, and whether it counts as an opinion of its own.
  */
 import { type Digest, type Member, type Slot, votersOf } from '@kvd/paxos';
-import { messageOf } from '@kvd/protocol';
-import type { ContentHash, StateFlag } from '../ports.js';
+import type { ContentHash } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
-import { Confirmation } from './confirmation.js';
 import { DigestPoller, PATIENCE } from './digest-poller.js';
 import {
   conflict,
@@ -23,7 +21,7 @@ import {
   type Verdict,
   type Vote,
 } from './digest-voting.js';
-import { Provenance } from './provenance.js';
+import type { TrustKeeper } from './trust-keeper.js';
 
 /** While the log grows, a verdict is announced for this long, and at least in a few heartbeats. */
 const COMPARISON_MS = 1000;
@@ -36,8 +34,9 @@ const ABSTAINING_LAG_SLOTS = 1024;
 export interface DivergenceDetectorDependencies
   extends Pick<
     ReplicaContext,
-    'identity' | 'options' | 'ports' | 'node' | 'neighbors' | 'tracer' | 'versions' | 'toTicks'
+    'identity' | 'options' | 'ports' | 'node' | 'neighbors' | 'versions' | 'toTicks'
   > {
+  readonly trust: TrustKeeper;
   /** False while the state is distrusted, is being replaced, or waits for a snapshot, and on a witness. */
   readonly hasUsableState: () => boolean;
   readonly onDiverged: (divergence: Divergence) => void;
@@ -59,32 +58,17 @@ interface Comparison {
 }
 
 export class DivergenceDetector {
-  readonly confirmation: Confirmation;
-  readonly provenance: Provenance;
   readonly poller: DigestPoller;
-  /** The index at which the service has found that replicas differ, while no majority has decided. */
-  contestedIndex: number | null = null;
   /** By slot, the oldest first. */
   private readonly comparisons = new Map<Slot, Comparison>();
   private readonly pollTicks: number;
 
   constructor(private readonly deps: DivergenceDetectorDependencies) {
-    const { options, ports, toTicks, node, tracer } = deps;
-    const setFlag = (flag: StateFlag, value: boolean): void => this.trySetFlag(flag, value);
+    const { options, toTicks } = deps;
     this.pollTicks = toTicks(Math.max(COMPARISON_MS, COMPARISON_HEARTBEATS_MIN * options.heartbeatMs));
-    this.provenance = new Provenance(ports.stateFlags, setFlag);
-    this.confirmation = new Confirmation(
-      {
-        hasFlag: (flag) => ports.stateFlags?.has(flag) === true,
-        setFlag,
-        onContested: (slot) => tracer.event('error', 'state-contested', { slot }),
-      },
-      options.witness === true ? 0 : node.chosenThrough,
-    );
     this.poller = new DigestPoller({
       ...deps,
       pollTicks: this.pollTicks,
-      confirmation: this.confirmation,
       voters: () => this.voters,
       ownDigest: (slot) => this.ownVoteAt(slot),
       onVerdict: (slot, verdict) => {
@@ -96,10 +80,10 @@ export class DivergenceDetector {
 
   /** True once a comparison has covered the slot: a majority has this state, or a voter is down and the others have had time to contradict it. */
   hasCompared(slot: Slot): boolean {
-    if (this.contestedIndex !== null) return false;
-    if (slot <= this.provenance.agreedThrough) return true;
+    const { identity, neighbors, trust, hasUsableState } = this.deps;
+    if (trust.current.contestedIndex !== null) return false;
+    if (trust.isAgreed(slot)) return true;
     this.poller.request(slot);
-    const { identity, neighbors } = this.deps;
     const isVoterDown = this.voters.some(
       (voter) =>
         voter.role === 'voter' && voter.incarnation !== identity.incarnation && !neighbors.find(voter),
@@ -108,15 +92,13 @@ export class DivergenceDetector {
       compared >= slot &&
       own !== null &&
       (verdict.type === 'majority' || (isVoterDown && uncontestedTicks >= PATIENCE * this.pollTicks));
-    return (
-      this.confirmation.isConfirmed && this.deps.hasUsableState() && [...this.comparisons].some(isSettled)
-    );
+    return trust.isConfirmed && hasUsableState() && [...this.comparisons].some(isSettled);
   }
 
   /** True while a contest waits for a hash of the contents that this replica has been unable to compute. */
   get lacksContentHash(): boolean {
     const latest = this.latestVote;
-    return latest !== null && !this.confirmation.isDecisive(latest.vote);
+    return latest !== null && !this.deps.trust.isDecisive(latest.vote);
   }
 
   tick(): void {
@@ -133,38 +115,24 @@ export class DivergenceDetector {
     this.poller.tick();
   }
 
-  /** @param hadDiverged true if the snapshot has replaced a state that a comparison had found wrong or undecidable */
-  onSnapshotInstalled(
-    slot: Slot,
-    { isAgreed, hadDiverged }: { isAgreed: boolean; hadDiverged: boolean },
-  ): void {
-    const { node } = this.deps;
+  /** Forgets the comparisons of the state that a peer's snapshot has replaced. */
+  onStateReplaced(): void {
     this.comparisons.clear();
     this.poller.cancel();
-    node.digest = NO_DIGEST;
-    this.provenance.onStateReplaced();
-    if (isAgreed) this.provenance.onAgreed(slot);
-    if (hadDiverged) this.confirmation.onRepaired(node.chosenThrough);
+    this.deps.node.digest = NO_DIGEST;
   }
 
   onServiceContested(index: number | null): void {
-    const { tracer, ports } = this.deps;
-    if (index !== null && this.contestedIndex === null)
-      tracer.event('error', 'state-contested', { slot: ports.state.appliedThrough });
-    this.contestedIndex = index;
+    const { trust, ports } = this.deps;
+    trust.dispatch({ type: 'service-contested', index, slot: ports.state.appliedThrough });
   }
 
   onServiceDiverged(index: number, isSplit: boolean): void {
-    const { ports, hasUsableState, onDiverged } = this.deps;
+    const { trust, ports, hasUsableState } = this.deps;
     if (!hasUsableState()) return;
-    if (!isSplit) this.confirmation.onOverruled(false);
-    onDiverged({
-      isSplit,
-      isLogIntact: true,
-      slot: ports.state.appliedThrough,
-      index,
-      agreedIndex: index - 1,
-    });
+    if (!isSplit) trust.dispatch({ type: 'overruled', isAboutContents: false });
+    const slot = ports.state.appliedThrough;
+    this.onDiverged({ isSplit, isLogIntact: true, slot, index, agreedIndex: index - 1 });
   }
 
   onApplied(slot: Slot): void {
@@ -190,14 +158,15 @@ export class DivergenceDetector {
 
   /** Takes the digest if the state is at that slot, and acts on the verdict. */
   compare(slot: Slot): void {
-    const { confirmation, provenance } = this;
-    const { options, ports, node, hasUsableState, onDiverged } = this.deps;
+    const { options, ports, node, trust, hasUsableState } = this.deps;
     const comparison = this.comparisons.get(slot);
     if (comparison === undefined) return;
+    const contest = (isAboutContents: boolean): void =>
+      trust.dispatch({ type: 'contested', contest: { slot, isAboutContents } });
     if (!hasUsableState()) {
       // The snapshot that this replica is waiting for may be a copy of one of the states that differ.
       if (comparison.verdict.type === 'contested' && options.witness !== true)
-        confirmation.onContested({ slot, isAboutContents: comparison.verdict.isAboutContents });
+        contest(comparison.verdict.isAboutContents);
       return;
     }
     if (comparison.own === null && ports.state.appliedThrough === slot) {
@@ -205,26 +174,32 @@ export class DivergenceDetector {
       node.digest = this.response;
     }
     const { own, verdict } = comparison;
-    const { agreedIndex } = provenance;
+    const { agreedIndex } = trust.current;
     // Whatever has begun a contest, a state that has a hash of its contents needs that hash to end it.
     const hasContentHash = own !== null && own.contentHash !== 'none';
     switch (verdict.type) {
       case 'undecided':
         return;
       case 'contested':
-        return confirmation.onContested({ slot, isAboutContents: verdict.isAboutContents || hasContentHash });
+        return contest(verdict.isAboutContents || hasContentHash);
       case 'split':
-        confirmation.onContested({ slot, isAboutContents: hasContentHash });
-        return onDiverged({ isSplit: true, slot, index: own?.index ?? ports.state.index ?? 0, agreedIndex });
+        contest(hasContentHash);
+        return this.onDiverged({
+          isSplit: true,
+          isLogIntact: false,
+          slot,
+          index: own?.index ?? ports.state.index ?? 0,
+          agreedIndex,
+        });
       case 'uncontested':
         if (own === null) return;
-        if (!conflict(own.digest, verdict.digest)) return confirmation.onUncontested(slot);
-        return confirmation.onContested({ slot, isAboutContents: hasContentHash });
+        if (!conflict(own.digest, verdict.digest)) return trust.dispatch({ type: 'matched-leader', slot });
+        return contest(hasContentHash);
       case 'majority':
         if (own === null) return;
         if (!conflict(own.digest, verdict.digest)) return this.onMajority(slot, own, verdict.digest);
-        confirmation.onOverruled(verdict.digest.contents !== null);
-        return onDiverged({
+        trust.dispatch({ type: 'overruled', isAboutContents: verdict.digest.contents !== null });
+        return this.onDiverged({
           isSplit: false,
           isLogIntact: own.digest.history === verdict.digest.history,
           slot,
@@ -234,13 +209,19 @@ export class DivergenceDetector {
     }
   }
 
+  private onDiverged(found: Omit<Divergence, 'clusterVersion'>): void {
+    this.deps.onDiverged({ ...found, clusterVersion: this.deps.versions.current });
+  }
+
   private onMajority(slot: Slot, own: OwnDigest, majority: StateDigest): void {
-    this.confirmation.onMajority(slot, own.digest, majority);
+    const { trust } = this.deps;
+    const hasContents = own.digest.contents !== null && majority.contents !== null;
+    trust.dispatch({ type: 'matched-majority', slot, hasContents });
     const isFullMatch =
       own.contentHash !== 'unavailable' &&
       own.digest.contents === majority.contents &&
-      this.confirmation.isDecisive(majority);
-    if (isFullMatch) this.provenance.onAgreed(slot, own.index);
+      trust.isDecisive(majority);
+    if (isFullMatch) trust.dispatch({ type: 'agreed', slot, index: own.index });
   }
 
   private takeDigest(slot: Slot): OwnDigest {
@@ -253,7 +234,7 @@ export class DivergenceDetector {
 
   private ownVoteAt(slot: Slot): Vote | null {
     const own = this.comparisons.get(slot)?.own;
-    return own ? { ...own.digest, isCopy: this.provenance.isCopy } : null;
+    return own ? { ...own.digest, isCopy: this.deps.trust.isCopy } : null;
   }
 
   private get latestVote(): { readonly slot: Slot; readonly vote: Vote } | null {
@@ -268,7 +249,7 @@ export class DivergenceDetector {
     const latest = this.latestVote;
     if (latest === null) return NO_DIGEST;
     const { slot, vote } = latest;
-    return { slot, hash: encodeVote(this.confirmation.isDecisive(vote) ? vote : null) };
+    return { slot, hash: encodeVote(this.deps.trust.isDecisive(vote) ? vote : null) };
   }
 
   private comparisonAt(slot: Slot): Comparison {
@@ -285,14 +266,5 @@ export class DivergenceDetector {
     const { node } = this.deps;
     const configuration = node.history.at(node.chosenThrough + 1);
     return configuration === null ? [] : votersOf(configuration);
-  }
-
-  /** If the disk fails, this process goes on by what it has in memory. */
-  private trySetFlag(flag: StateFlag, value: boolean): void {
-    try {
-      this.deps.ports.stateFlags?.set(flag, value);
-    } catch (error) {
-      this.deps.tracer.event('warn', 'not-noted', { reason: messageOf(error) });
-    }
   }
 }

@@ -9,6 +9,7 @@
 import { type ConfigurationAt, RetransmitTimer, type ReplicaId, type Slot } from '@kvd/paxos';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
 import type { SnapshotInstaller, StateMachine } from '../ports.js';
+import type { Divergence } from './digest-voting.js';
 
 interface IncomingSnapshot {
   readonly from: ReplicaId;
@@ -60,6 +61,8 @@ export interface SnapshotReceiverHandler {
    * returning '', the handler applies no log slots until `onInstalled()` or `onAborted()` is called.
    */
   beforeInstall(slot: Slot): string;
+  /** The divergence that the snapshot is to repair, or null if there is none. */
+  divergence(): Divergence | null;
   /** The snapshot is on disk, and a restart would load it. `onInstalled()` or `onAborted()` follows, perhaps much later. */
   onStored(slot: Slot, configurations: readonly ConfigurationAt[], from: ReplicaId): void;
   onInstalled(slot: Slot, isAgreed: boolean): void;
@@ -230,7 +233,7 @@ export class SnapshotReceiver {
       this.receiving = null;
       this.handler.onInstalled(receiving.slot, receiving.isAgreed);
     };
-    receiving.installer.finish(receiving.slot, onLoaded, onStored);
+    receiving.installer.finish(receiving.slot, onLoaded, onStored, this.handler.divergence());
   }
 
   private requestChunk(receiving: IncomingSnapshot): void {

@@ -29,7 +29,13 @@ export interface SnapshotTransfersDependencies
 export interface SnapshotTransfersHandler
   extends Pick<
     SnapshotReceiverHandler,
-    'whyUnwanted' | 'delaysInstall' | 'beforeInstall' | 'onStored' | 'onInstalled' | 'onAborted'
+    | 'whyUnwanted'
+    | 'delaysInstall'
+    | 'beforeInstall'
+    | 'divergence'
+    | 'onStored'
+    | 'onInstalled'
+    | 'onAborted'
   > {
   maySend(): boolean;
   mayReceive(): boolean;

@@ -22,11 +22,10 @@ import { LogWindow } from '../log/log-window.js';
 import { Retention } from '../log/retention.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { Applier, type ApplierHandler } from './applier.js';
-import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
 import type { Divergence } from './digest-voting.js';
 import { DivergenceDetector } from './divergence-detector.js';
-import { StateTrust } from './state-trust.js';
 import { SNAPSHOT_TIMEOUT_MS, SnapshotTransfers } from './snapshot-transfers.js';
+import { TrustKeeper } from './trust-keeper.js';
 import type { PeerMessage } from '../wire/peer-messages.js';
 import type { MembershipManager } from '../membership/membership.js';
 import type { Tracer } from '../tracer.js';
@@ -35,7 +34,7 @@ import { durableThrough } from './durable-through.js';
 /** The interval between attempts to repair the state. */
 const REPAIR_EVERY_MS = 1000;
 /**
- * The interval while the replica is stuck, which means that applying one slot keeps throwing (apply-failure.ts). Each
+ * The interval while the replica is stuck, which means that applying one slot keeps throwing (state-trust.ts). Each
  * attempt reloads the state, and few succeed.
  */
 const STUCK_REPAIR_EVERY_MS = 5000;
@@ -72,26 +71,15 @@ export interface StateManagerDependencies
 }
 
 export class StateManager {
-  readonly trust: StateTrust;
+  readonly trust: TrustKeeper;
   readonly applier: Applier;
   readonly history: HistoryManager;
   readonly divergence: DivergenceDetector;
   readonly snapshots: SnapshotTransfers;
   private readonly retention: Retention;
   private readonly gapGuard: GapGuard;
-  private readonly applyFailures: ApplyFailureTracker;
-  /** True if the state is distrusted because of a bug in apply, which implies nothing about the disk. */
-  private isDistrustedForBug = false;
-  /** The slot at which the state was found to have diverged, until it is repaired, and otherwise 0. */
-  private divergedAt: Slot = 0;
-  /** True if the divergence may be in the log too, and not only in the state. */
-  private hasLogDiverged = false;
-  /** The slot of a peer's snapshot that is on disk and has not been loaded yet, or else Infinity. */
-  private unloadedSnapshot = Number.POSITIVE_INFINITY;
   /** The number of ticks on which a repair of the distrusted state was possible. */
   private repairTicks = 0;
-  /** True while chaos testing has killed this replica's Paxos learner role, which includes the state. */
-  private isLearnerDown = false;
 
   private readonly options: LogOptions;
   private readonly ports: LogPorts;
@@ -107,10 +95,11 @@ export class StateManager {
     this.node = node;
     this.driver = logDriver;
     this.tracer = deps.tracer;
-    this.trust = new StateTrust(deps.toTicks(RELOAD_PROBATION_MS));
-    this.applyFailures = new ApplyFailureTracker(state);
+    const trust = new TrustKeeper(deps);
+    this.trust = trust;
     this.divergence = new DivergenceDetector({
       ...deps,
+      trust,
       hasUsableState: () => options.witness !== true && !this.applier.isPaused && !this.isBehindLog,
       onDiverged: (divergence) => this.onDiverged(divergence),
     });
@@ -142,21 +131,23 @@ export class StateManager {
       () => service.retainFrom(),
       deps.toTicks(SNAPSHOT_TIMEOUT_MS),
     );
-    this.gapGuard = new GapGuard(deps, () => !this.hasLogDiverged && this.history.truncator.hasReadHistory);
-    const shared = { ...deps, applier: this.applier, retention: this.retention };
+    this.gapGuard = new GapGuard(deps, () => !trust.isLogSuspect && this.history.truncator.hasReadHistory);
+    const shared = { ...deps, trust, applier: this.applier, retention: this.retention };
     this.snapshots = new SnapshotTransfers(shared, {
-      maySend: () => this.trust.isTrusted && options.witness !== true,
-      mayReceive: () => !this.isLearnerDown && this.trust.repair?.type !== 'reloading',
-      isAgreed: (slot) => slot <= this.divergence.provenance.agreedThrough,
+      maySend: () => trust.isTrusted && options.witness !== true,
+      mayReceive: () => !trust.isOffline,
+      isAgreed: (slot) => trust.isAgreed(slot),
+      divergence: () => trust.divergence,
       onUnreadable: (error) => this.onSnapshotUnreadable(error),
-      whyUnwanted: (slot) => (slot < this.divergedAt ? 'the snapshot is older than the divergence' : ''),
+      whyUnwanted: (slot) =>
+        slot < (trust.divergence?.slot ?? 0) ? 'the snapshot is older than the divergence' : '',
       delaysInstall: (slot, configurations) => this.gapGuard.delaysInstall(slot, configurations),
       beforeInstall: (slot) => this.pauseIfInstallable(slot),
       // The log continues from the snapshot while the state is being loaded, however long that takes. So no peer has
       // to retain those slots, and this replica votes meanwhile.
       onStored: (slot, configurations, from) => {
         this.history.continueLogFrom(slot, configurations, from);
-        this.unloadedSnapshot = slot;
+        trust.dispatch({ type: 'snapshot-stored', slot });
         handler.yieldThen(() => deps.onProgress());
       },
       onInstalled: (slot, isAgreed) => this.onSnapshotInstalled(slot, isAgreed),
@@ -166,19 +157,6 @@ export class StateManager {
       ...shared,
       snapshotNeedsFrom: () => this.snapshots.sender.logNeededFrom,
     });
-  }
-
-  /** Why the state serves nothing, or '' if it is healthy. */
-  get unusableReason(): string {
-    const { stuckOn } = this.applyFailures;
-    // Also applies while a stuck replica retries, so that it does not briefly appear ready.
-    if (stuckOn !== null) return `it is stuck: ${stuckOn.message} repeatedly; see docs/guide/BACKUP.md`;
-    return this.trust.reason;
-  }
-
-  /** The failure that this replica is stuck on, or null if it is not stuck. */
-  get applyFailure(): ApplyFailure | null {
-    return this.applyFailures.stuckOn?.failure ?? null;
   }
 
   /**
@@ -193,22 +171,7 @@ export class StateManager {
 
   /** True while the state is being loaded from a peer's snapshot that has arrived completely. */
   get isLoadingSnapshot(): boolean {
-    return this.snapshots.receiver.active && this.unloadedSnapshot < Number.POSITIVE_INFINITY;
-  }
-
-  /** True while this replica's history may differ from that of the others (S12). */
-  get isDisputed(): boolean {
-    return (
-      this.divergedAt > 0 ||
-      this.history.truncator.divergedThrough !== null ||
-      this.divergence.confirmation.contest !== null ||
-      this.divergence.contestedIndex !== null
-    );
-  }
-
-  get isHistoryConfirmed(): boolean {
-    const { divergedThrough } = this.history.truncator;
-    return this.divergence.confirmation.isConfirmed && this.divergedAt === 0 && divergedThrough === null;
+    return this.snapshots.receiver.active && this.trust.current.unloadedSnapshot !== null;
   }
 
   /** Through this slot the replica has every chosen value on its disk. */
@@ -221,7 +184,7 @@ export class StateManager {
   // Driven by the replica
 
   tick(): void {
-    this.trust.tick();
+    this.trust.dispatch({ type: 'tick' });
     this.snapshots.tickBackoff();
     this.applier.tick();
     this.divergence.tick();
@@ -262,8 +225,8 @@ export class StateManager {
     const refusal = this.whyNotInstallable(slot);
     if (refusal !== '') return refusal;
     try {
-      if (this.options.witness !== true) this.divergence.provenance.markAsCopy();
-      if (this.hasLogDiverged) this.history.markDiverged(slot);
+      if (this.options.witness !== true) this.trust.dispatch({ type: 'copy-begun' });
+      if (this.trust.isLogSuspect) this.trust.dispatch({ type: 'log-diverged', through: slot });
     } catch (error) {
       return messageOf(error);
     }
@@ -289,21 +252,19 @@ export class StateManager {
 
   private onSnapshotInstalled(slot: Slot, isAgreed: boolean): void {
     this.tracer.event('info', 'snapshot-installed', { slot, stateHash: this.ports.state.stateHash });
-    this.unloadedSnapshot = Number.POSITIVE_INFINITY;
-    this.divergence.onSnapshotInstalled(slot, { isAgreed, hadDiverged: this.divergedAt > 0 });
+    this.divergence.onStateReplaced();
+    this.trust.dispatch({ type: 'snapshot-loaded', slot, isAgreed, chosenThrough: this.node.chosenThrough });
     this.retention.onSnapshot();
-    this.divergedAt = 0;
-    this.hasLogDiverged = false;
     this.deps.onSkipped(slot);
     this.resumeTrusted('snapshot');
     this.deps.onProgress();
   }
 
   private onSnapshotAborted(reason: string, whileInstalling: boolean): void {
-    if (!this.trust.isTrusted) this.trust.onNoSnapshot(whileInstalling);
+    if (!this.trust.isTrusted) this.trust.dispatch({ type: 'no-snapshot', whileInstalling });
     // Our own state store failed a write, and must be reopened. Report that now: the next snapshot, which would also
     // reveal it, may be a long time away.
-    else if (whileInstalling && !this.isLearnerDown) this.onInstallFailure(reason);
+    else if (whileInstalling && !this.trust.current.isLearnerDown) this.onInstallFailure(reason);
   }
 
   /** Our own disk failed to store a snapshot while the state was healthy. */
@@ -324,7 +285,7 @@ export class StateManager {
 
   /** Drops the learner's in-memory state. */
   killLearner(): void {
-    this.isLearnerDown = true;
+    this.trust.dispatch({ type: 'learner-killed' });
     this.snapshots.abortAll('the learner was killed');
     this.applier.pause();
   }
@@ -336,7 +297,7 @@ export class StateManager {
    */
   restoreLearner(recovered: () => RecoveredLog, done: () => void): void {
     this.reloadFromDisk((error) => {
-      this.isLearnerDown = false;
+      this.trust.dispatch({ type: 'learner-restored' });
       done();
       if (error) this.onFailure(error);
       else {
@@ -352,8 +313,8 @@ export class StateManager {
   /** The service or a snapshot could not read the state. */
   onReadFailure(error: Error): void {
     // A reload interrupts all readers, and after shutdown the stores are closed. Errors are meaningless then.
-    if (this.deps.isStopped() || this.isLearnerDown || this.trust.repair?.type === 'reloading') return;
-    if (this.snapshots.randomPeerWithState() !== null) this.onFailure(error);
+    if (this.deps.isStopped() || this.trust.isOffline) return;
+    if (this.findsPeer()) this.onFailure(error);
     // No other replica has a state, and reloading this one would not improve it. So keep serving what can be read.
     else this.tracer.event('error', 'state-read-failed', { error: error.message });
   }
@@ -361,31 +322,25 @@ export class StateManager {
   /** The state could not be read or written, or apply threw. */
   private onFailure(error: Error): void {
     if (!this.trust.isTrusted) return;
-    if (error instanceof ApplyError && this.applyFailures.onFailure(error)) {
-      const { details, ...failure } = error.failure;
-      const help = 'docs/guide/BACKUP.md, "A command cannot be applied"';
-      this.tracer.event('error', 'apply-failed', { ...failure, ...details, help });
-    }
-    this.trust.onFailure(`the state failed: ${error.message}`, this.snapshots.randomPeerWithState() !== null);
+    this.trust.dispatch({ type: 'failed', error, hasPeer: this.findsPeer() });
     this.onDistrusted(error);
   }
 
   private onDiverged(divergence: Divergence): void {
-    const { isSplit, slot } = divergence;
+    const { isSplit, isLogIntact, slot } = divergence;
     const what = isSplit ? 'no majority agrees' : 'the majority disagrees';
     const { leader } = this.node;
     // Repair from the leader's snapshot. After a split, or if we are the leader, ask any peer (null).
     const from = isSplit || leader === this.driver.replicaId ? null : leader;
     this.tracer.event('error', 'state-diverged', { slot, what });
     const reason = `${what} about the state after slot ${slot}`;
-    this.divergedAt = slot;
-    this.hasLogDiverged = divergence.isLogIntact !== true;
-    this.trust.onDiverged(reason, from);
+    // With the same slots as the majority, another state points to a bug in apply.
+    const description =
+      isLogIntact && !isSplit ? this.deps.service.describeDivergence?.(divergence) : undefined;
+    this.trust.dispatch({ type: 'diverged', divergence, reason, from, isBug: description !== undefined });
     this.onDistrusted(new Error(reason), divergence);
     // A restart may interrupt the repair, and would leave no trace of the divergence.
     if (isSplit) return;
-    const description = this.hasLogDiverged ? undefined : this.deps.service.describeDivergence?.(divergence);
-    this.isDistrustedForBug = description !== undefined;
     this.ports.listeners?.onRepair?.(
       description === undefined ? 'state' : 'divergence',
       description ?? reason,
@@ -394,39 +349,38 @@ export class StateManager {
 
   private onDistrusted(cause: Error, divergence?: Divergence): void {
     this.repairTicks = 0;
-    this.isDistrustedForBug = cause instanceof ApplyError;
     this.applier.pause();
-    this.tracer.event('error', 'state-distrusted', { reason: this.trust.reason });
+    this.tracer.event('error', 'state-distrusted', { reason: this.trust.distrustReason });
     this.deps.onTrustChanged(cause, divergence);
   }
 
   /** Trusts the state again, and resumes from its current position. */
   private resumeTrusted(how: 'reload' | 'snapshot'): void {
-    const wasTrusted = this.trust.isTrusted;
-    if (!wasTrusted && how === 'snapshot' && !this.isDistrustedForBug)
-      this.ports.listeners?.onRepair?.('state', this.trust.reason);
-    this.trust.onRepaired(how);
+    const { health } = this.trust.current;
+    if (health.type === 'distrusted' && how === 'snapshot' && !health.isBug)
+      this.ports.listeners?.onRepair?.('state', health.reason);
+    const probationTicks = how === 'reload' ? this.deps.toTicks(RELOAD_PROBATION_MS) : 0;
+    this.trust.dispatch({ type: 'repaired', probationTicks });
     this.applier.resume();
-    if (!wasTrusted) this.deps.onTrustChanged(null);
+    if (health.type === 'distrusted') this.deps.onTrustChanged(null);
+  }
+
+  /** True if a connected peer may have a snapshot to offer. */
+  private findsPeer(): boolean {
+    return this.snapshots.randomPeerWithState() !== null;
   }
 
   private repair(): void {
-    const { repair } = this.trust;
-    if (
-      repair === null ||
-      repair.type === 'reloading' ||
-      this.snapshots.receiver.active ||
-      this.isLearnerDown
-    )
-      return;
+    const { repair, isOffline } = this.trust;
+    if (repair === null || isOffline || this.snapshots.receiver.active) return;
     this.repairTicks += 1;
-    const everyMs = this.applyFailure === null ? REPAIR_EVERY_MS : STUCK_REPAIR_EVERY_MS;
+    const everyMs = this.trust.stuckOn === null ? REPAIR_EVERY_MS : STUCK_REPAIR_EVERY_MS;
     if (this.repairTicks % this.deps.toTicks(everyMs) !== 0) return;
-    if (repair.type === 'reload') return this.reload();
+    if (repair.type !== 'fetch') return this.reload();
     const peer = repair.from || this.snapshots.randomPeerWithState();
     if (peer !== null) this.snapshots.request(peer);
     // The peers that had a state are gone.
-    else this.trust.onNoSnapshot(false);
+    else this.trust.dispatch({ type: 'no-snapshot', whileInstalling: false });
   }
 
   private reloadFromDisk(done: (error: Error | null) => void): void {
@@ -438,19 +392,22 @@ export class StateManager {
   }
 
   private reload(): void {
-    this.trust.onReloadBegun();
+    this.trust.dispatch({ type: 'reload-begun' });
     this.snapshots.sender.closeAll();
     this.reloadFromDisk((error) => {
       // The state is reloaded again when the learner is restored.
-      if (this.isLearnerDown) return this.trust.onReloadInterrupted();
-      const isTrustworthy = this.trust.onReloaded(this.snapshots.randomPeerWithState() !== null);
+      if (this.trust.current.isLearnerDown) return this.trust.dispatch({ type: 'reload-interrupted' });
+      const { repair } = this.trust;
+      const isTrustworthy = repair?.type === 'reloading' && repair.trustsReload;
+      this.trust.dispatch({ type: 'reload-ended', hasPeer: this.findsPeer() });
+      const unloadedSnapshot = this.trust.current.unloadedSnapshot ?? Number.POSITIVE_INFINITY;
       const { appliedThrough, configurations } = this.ports.state;
       if (error) this.tracer.event('error', 'state-reload-failed', { error: error.message });
       // A state ahead of the log means that the last write of a snapshot installation reached the disk, although it
       // reported a failure. Complete that installation. (S10)
       else if (
         isTrustworthy &&
-        (appliedThrough > this.node.chosenThrough || appliedThrough >= this.unloadedSnapshot)
+        (appliedThrough > this.node.chosenThrough || appliedThrough >= unloadedSnapshot)
       ) {
         this.history.continueLogFrom(appliedThrough, configurations);
         this.onSnapshotInstalled(appliedThrough, false);

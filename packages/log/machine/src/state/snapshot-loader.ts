@@ -5,7 +5,8 @@
  * commands that the machine has. So a machine with storage of its own is neither restored nor replayed at a start, and only
  * a machine that has diverged or is in doubt goes back.
  */
-import { type Done, type SnapshotInstaller, SnapshotRefusedError } from '@kvd/log-core';
+import { type Divergence, type Done, type SnapshotInstaller, SnapshotRefusedError } from '@kvd/log-core';
+import { supports } from '@kvd/protocol';
 import { asBuffer, damaged, isDamage } from '@kvd/storage';
 import type { DraftFile, ReadableFile } from '../ports.js';
 import { type Head, Metadata } from './metadata.js';
@@ -23,12 +24,8 @@ import type { SnapshotWriter } from './snapshot-writer.js';
 import type { StateParts } from './state-parts.js';
 
 export class SnapshotLoader {
-  /** True if the next snapshot from a peer must replace the machine, whatever its index. */
-  hasDiverged = false;
-  /** True if that snapshot also ends the history before it. */
-  hasLogDiverged = false;
-  /** The recorded outcomes after this index may be those of the machine that has diverged. */
-  trustedThrough = 0;
+  /** If the cleanup after an installation fails, the log tries another snapshot, which need not repair this again. */
+  private repaired: Divergence | null = null;
 
   constructor(
     private readonly parts: StateParts,
@@ -103,16 +100,16 @@ export class SnapshotLoader {
       draft ??= await ports.files.createDraft();
       await draft.append(block);
     };
-    const finish = async (onStored: () => void): Promise<void> => {
+    const finish = async (onStored: () => void, divergence: Divergence | null): Promise<void> => {
       if (draft === undefined || !verifier.isComplete) throw damaged('the snapshot is incomplete');
       const complete = draft;
       this.writer.cancel();
       // Only the restore waits for the machine, whose snapshot() may still be running.
       const storing = this.replaceUnusedMachine()
-        .then(() => this.commit(complete))
+        .then(() => this.commit(complete, divergence === this.repaired ? null : divergence))
         .then(onStored);
       storing.catch(() => undefined);
-      await queue.run(() => storing.then(() => this.install()));
+      await queue.run(() => storing.then(() => this.install(divergence)));
     };
     const run = (step: Promise<void>, done: Done<void>): void => {
       lastStep = step.catch(() => undefined);
@@ -120,7 +117,8 @@ export class SnapshotLoader {
     };
     return {
       write: (block, done) => run(write(block), done),
-      finish: (_slot, done, onStored = () => undefined) => run(finish(onStored), done),
+      finish: (_slot, done, onStored = () => undefined, divergence = null) =>
+        run(finish(onStored, divergence), done),
       abort: () => void lastStep.then(() => draft?.discard()),
     };
   }
@@ -130,22 +128,33 @@ export class SnapshotLoader {
     if (this.parts.driver.index === 0) await this.parts.driver.discard();
   }
 
-  private async commit(draft: DraftFile): Promise<void> {
+  /** After a divergence, the snapshot replaces the machine whatever its index. If the log differed too, it ends the command index. */
+  private async commit(draft: DraftFile, divergence: Divergence | null): Promise<void> {
     const { driver, outcomes, commands, snapshots } = this.parts;
-    // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
-    if (this.hasDiverged) await Promise.all([driver.discard(), outcomes.discard(this.trustedThrough)]);
-    if (this.hasDiverged && !this.hasLogDiverged) await commands.forgetOutcomesAfter(this.trustedThrough);
-    await (this.hasLogDiverged ? commands.clear() : commands.flushAll(this.parts.appliedThrough));
+    if (divergence !== null) {
+      const trustedThrough = lastTrustedOutcome(divergence);
+      // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
+      await Promise.all([driver.discard(), outcomes.discard(trustedThrough)]);
+      if (divergence.isLogIntact) await commands.forgetOutcomesAfter(trustedThrough);
+    }
+    await (divergence?.isLogIntact === false
+      ? commands.clear()
+      : commands.flushAll(this.parts.appliedThrough));
     await snapshots.commit(draft);
   }
 
-  private async install(): Promise<void> {
+  private async install(divergence: Divergence | null): Promise<void> {
     const { commands, snapshots } = this.parts;
     await this.load();
     if (snapshots.latest === null) throw damaged('the snapshot was damaged on this disk');
-    this.hasDiverged = false;
-    this.hasLogDiverged = false;
+    this.repaired = divergence;
     await snapshots.removeOlder();
     await commands.tidy();
   }
+}
+
+/** The recorded outcomes after this index may be those of the machine that has diverged. */
+function lastTrustedOutcome({ isLogIntact, clusterVersion, agreedIndex }: Divergence): number {
+  if (!isLogIntact) return 0;
+  return supports(clusterVersion, 'agreed-outcomes') ? Number.POSITIVE_INFINITY : agreedIndex;
 }

@@ -43,7 +43,7 @@ export class CorruptionChecker {
     for (const host of corrupt) {
       const internals = host.replica?.log.internals;
       if (internals === undefined) continue;
-      if (internals.stateManager.isDisputed) noticed.add(host);
+      if (internals.stateManager.trust.isDisputed) noticed.add(host);
       else if (noticed.has(host) && internals.serving.isConfirmed && !hasMajority)
         throw safety('S12', `${host.name} serves its corrupt state again, although no majority has it`);
     }

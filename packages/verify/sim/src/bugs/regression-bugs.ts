@@ -60,7 +60,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
       },
     }) =>
       // `false` claims that no peer has a snapshot, so the repair is always a reload.
-      wrap(trust, 'onFailure', (onFailure) => (reason) => onFailure(reason, false)),
+      wrap(
+        trust,
+        'dispatch',
+        (dispatch) => (event) => dispatch(event.type === 'failed' ? { ...event, hasPeer: false } : event),
+      ),
   },
   {
     name: 'silent-catch-up',
@@ -117,8 +121,8 @@ export const REGRESSION_BUGS: readonly Bug[] = [
         },
       },
     }) =>
-      wrap(trust, 'onNoSnapshot', (onNoSnapshot) => (whileInstalling) => {
-        if (whileInstalling) onNoSnapshot(true);
+      wrap(trust, 'dispatch', (dispatch) => (event) => {
+        if (event.type !== 'no-snapshot' || event.whileInstalling) dispatch(event);
       }),
   },
   {

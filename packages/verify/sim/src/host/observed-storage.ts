@@ -207,7 +207,7 @@ export function afterInstall(
   state.createInstaller = (...conditions) => {
     const installer = createInstaller(...conditions);
     const finish = installer.finish.bind(installer);
-    installer.finish = (slot, done, onStored) =>
+    installer.finish = (slot, done, onStored, divergence) =>
       finish(
         slot,
         (error) => {
@@ -218,6 +218,7 @@ export function afterInstall(
           whenStored?.(slot);
           onStored?.();
         },
+        divergence,
       );
     return installer;
   };
