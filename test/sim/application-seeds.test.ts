@@ -428,7 +428,7 @@ finds(
   /^L9/,
   inReplica(({ log }) =>
     wrap(
-      log.internals.stateManager.history.truncator,
+      log.internals.stateManager.logKeeper.truncator,
       'markHistory',
       () => () => log.internals.ports.log.history?.markHistory(log.heldSlots.chosenThrough),
     ),
@@ -450,7 +450,7 @@ findsWithBitRot(
   /still counts slot \d+ as a vote/,
   inReplica(({ log: { internals } }) =>
     wrap(
-      internals.stateManager.history.truncator,
+      internals.stateManager.logKeeper.truncator,
       'historyBound',
       (bound) => () => Math.min(bound(), internals.ports.state.durableThrough - internals.node.history.alpha),
     ),
@@ -483,14 +483,14 @@ findsWithOneRetention(
   'a snapshot deletes the history before it',
   /^L14/,
   inReplica(({ log }) =>
-    wrap(log.internals.stateManager.history.truncator, 'keepsHistory', () => () => false),
+    wrap(log.internals.stateManager.logKeeper.truncator, 'keepsHistory', () => () => false),
   ),
 );
 findsWithBitRot(
   'a lost slot takes all earlier ones with it',
   /^L14/,
   inReplica(({ log: { internals } }) =>
-    wrap(internals.stateManager.history.truncator, 'earlyBound', () => (safeThrough) => {
+    wrap(internals.stateManager.logKeeper.truncator, 'earlyBound', () => (safeThrough) => {
       const { lostThrough } = internals.repairer;
       return lostThrough <= safeThrough ? lostThrough : 0;
     }),

@@ -6,7 +6,7 @@
  */
 import type { ReplicaContext } from './replica-context.js';
 import type { CatchUpServer } from './log/catch-up.js';
-import type { HistoryRepairer } from './log/history-repairer.js';
+import type { LogRepairer } from './log/log-repairer.js';
 import type { Scrubber } from './log/scrubber.js';
 import type { MembershipManager } from './membership/membership.js';
 import type { ServingStatus } from './serving-status.js';
@@ -25,6 +25,6 @@ export interface ReplicaComponents extends ReplicaContext {
   readonly serving: ServingStatus;
   readonly requests: RequestRouter;
   readonly catchUp: CatchUpServer;
-  readonly repairer: HistoryRepairer;
+  readonly repairer: LogRepairer;
   readonly scrubber: Scrubber;
 }

@@ -17,7 +17,7 @@ import { StepTracer } from './live-trace/step-tracer.js';
 import { CatchUpServer } from './log/catch-up.js';
 import { CatchUpReporter } from './log/catch-up-reporter.js';
 import { DiskProber } from './log/disk-prober.js';
-import { HistoryRepairer } from './log/history-repairer.js';
+import { LogRepairer } from './log/log-repairer.js';
 import { LogDriver } from './log/log-driver.js';
 import { Scrubber } from './log/scrubber.js';
 import { LogBuffers } from './log-buffers.js';
@@ -127,12 +127,12 @@ function createContext(owner: ComponentOwner, built: Built): ReplicaContext {
 /** What reads and repairs the log, and what measures the peers. */
 function addLogLayer(context: ReplicaContext, built: Built): LogLayer {
   const { node, logDriver, tracer } = context;
-  const repairer = new HistoryRepairer({
+  const repairer = new LogRepairer({
     ...context,
     isDisputed: () => built().stateManager.trust.isDisputed,
-    isNeeded: (slot) => built().stateManager.history.isNeeded(slot),
+    isNeeded: (slot) => built().stateManager.logKeeper.isNeeded(slot),
     onLost: (slot, throughSlot, reason) =>
-      built().stateManager.history.onSlotsLost(slot, throughSlot, reason),
+      built().stateManager.logKeeper.onSlotsLost(slot, throughSlot, reason),
     onProgress: () => built().loop.onProgress(),
   });
   return {

@@ -143,15 +143,15 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
       return logDriver.deletedThrough;
     },
     get deletingThrough() {
-      return stateManager.history.truncator.deletedThrough;
+      return stateManager.logKeeper.truncator.deletedThrough;
     },
     get witnessBound() {
-      return stateManager.history.truncator.witnessBound();
+      return stateManager.logKeeper.truncator.witnessBound();
     },
     get snapshotReceiverNeedsFrom() {
       return stateManager.snapshots.sender.logNeededFrom;
     },
-    proposeNoopsAfter: (slot) => stateManager.history.proposeNoopsAfter(slot),
+    proposeNoopsAfter: (slot) => stateManager.logKeeper.proposeNoopsAfter(slot),
   };
 }
 

@@ -26,7 +26,7 @@ export type { TrustEvent } from './state/state-trust.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';
 export * from './wire/peer-codec.js';
-export { UnrepairedError } from './log/history-repairer.js';
+export { UnrepairedError } from './log/log-repairer.js';
 export { LogWindow } from './log/log-window.js';
 export { SLOW_WRITE_MS } from './log/disk-prober.js';
 export { LEADER_HOLD_DOWN_MS } from './sites/hold-down.js';

@@ -205,7 +205,7 @@ export interface SnapshotInstaller {
  * - `state-copied`: the state is a copy of a peer's, on which no majority has agreed yet.
  * - `state-contested`: states differ, and no majority has decided yet.
  * - `contents-contested`: only hashes of the contents can decide that contest.
- * - `log-diverged`: the log has history that is not the cluster's, and must be deleted.
+ * - `log-diverged`: the log has slots that are not the cluster's, and must be deleted.
  */
 export type StateFlag = 'state-copied' | 'state-contested' | 'contents-contested' | 'log-diverged';
 

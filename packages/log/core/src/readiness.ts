@@ -46,7 +46,7 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
       isLoadingSnapshot ? 'it has received a snapshot, and is restoring its state' : '',
     );
   // Such a replica does not lead, so this may be why there is no leader.
-  const { whyReplayWaits } = deps.stateManager.history;
+  const { whyReplayWaits } = deps.stateManager.logKeeper;
   if (whyReplayWaits !== '') return whyReplayWaits;
   // Slot 1 holds the initial configuration. Until this replica has learned it, only the leader may know it.
   if (node.leader === 0 || !node.history.isBootstrapped) return whyNoLeader(deps, roleReason);

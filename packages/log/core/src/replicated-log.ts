@@ -86,7 +86,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   /** Called once, before any input. Reports what the replica knows to the host, and resumes from where it stopped. */
   start(): void {
     const { stateManager, ports, notifier, tracer, node, steps, loop } = this.internals;
-    stateManager.history.finishInstall(ports.log.recovered);
+    stateManager.logKeeper.finishInstall(ports.log.recovered);
     notifier.checkConfiguration();
     tracer.event('info', 'replica-start', {
       ...this.identity,

@@ -26,7 +26,7 @@ export const WITNESS_REFUSAL = unavailable('a witness keeps no state');
 
 export interface ServingStatusDependencies
   extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'logDriver' | 'killedRoles'> {
-  readonly stateManager: Pick<StateManager, 'trust' | 'snapshots' | 'isBehindLog' | 'history'>;
+  readonly stateManager: Pick<StateManager, 'trust' | 'snapshots' | 'isBehindLog' | 'logKeeper'>;
 }
 
 export class ServingStatus {
@@ -141,10 +141,10 @@ export class ServingStatus {
   }
 
   get whyReplayWaits(): string {
-    return this.deps.stateManager.history.whyReplayWaits;
+    return this.deps.stateManager.logKeeper.whyReplayWaits;
   }
 
-  /** False until the other replicas have confirmed this one's history (S12). Until then, it serves only stale reads. */
+  /** False until the other replicas have confirmed this one's state (S12). Until then, it serves only stale reads. */
   get isConfirmed(): boolean {
     return this.deps.stateManager.trust.isConfirmed;
   }

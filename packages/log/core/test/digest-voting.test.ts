@@ -44,7 +44,7 @@ test('a copy overrules nothing, and counts only if all voters agree', async (t) 
 });
 
 test('verdicts survive the wire', async (t) => {
-  const digest = { history: 'a', contents: 'x' };
+  const digest = { chain: 'a', contents: 'x' };
   const verdicts: Verdict[] = [
     { type: 'undecided' },
     { type: 'split' },
@@ -57,5 +57,5 @@ test('verdicts survive the wire', async (t) => {
     verdicts.map((verdict) => decodeVerdict(encodeVerdict(verdict))),
     verdicts,
   );
-  t.strictSame(decodeVerdict('00ff'), { type: 'majority', digest: { history: '00ff', contents: null } });
+  t.strictSame(decodeVerdict('00ff'), { type: 'majority', digest: { chain: '00ff', contents: null } });
 });

@@ -84,7 +84,7 @@ export class LeaderHealth {
     return target.id;
   }
 
-  /** Doubles the hold time if leadership came back soon after a transfer, and resets it after a long gap. */
+  /** Doubles the hold time if leadership came back soon after a transfer, and resets it after a long interval. */
   private onBecameLeader(): void {
     const isFlapping = this.sinceLeadershipChangeMs < FLAPPING_HOLDS * this.holdMs;
     if (!isFlapping) this.holdMs = HOLD_FACTOR * this.thresholdMs;

@@ -26,7 +26,7 @@ export class LogWindow {
     private readonly bytesMax = LOG_RETENTION_BYTES,
   ) {}
 
-  /** Slots come in order. After a gap (a snapshot), counting starts again. */
+  /** Slots come in order. After a snapshot has skipped some, counting starts again. */
   onApplied(slot: Slot, bytes: number): void {
     if (slot !== this.firstSlot + this.sizes.length) {
       this.sizes.length = 0;

@@ -10,7 +10,7 @@ import type { Slot } from '@kvd/paxos';
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { DamagedSlot, LogHistory } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
-import type { HistoryRepairer } from './history-repairer.js';
+import type { LogRepairer } from './log-repairer.js';
 
 const FIRST_PASS_MS = 1_000;
 /** A pass records its position this often, and when the replica stops. */
@@ -36,7 +36,7 @@ export interface ScrubberDependencies
     ReplicaContext,
     'options' | 'ports' | 'service' | 'logDriver' | 'tracer' | 'toTicks' | 'isStopped'
   > {
-  readonly repairer: HistoryRepairer;
+  readonly repairer: LogRepairer;
 }
 
 export class Scrubber {

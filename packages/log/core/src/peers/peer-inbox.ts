@@ -2,7 +2,7 @@
 import type { Identity, WriteNumber, Message } from '@kvd/paxos';
 import type { ReplicaComponents } from '../components.js';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
-import type { HistoryRepairer } from '../log/history-repairer.js';
+import type { LogRepairer } from '../log/log-repairer.js';
 import type { ChangeNotifier } from '../change-notifier.js';
 import { ForwardDeduplicator } from '../requests/forward-deduplicator.js';
 import type { CatchUpReporter } from '../log/catch-up-reporter.js';
@@ -24,7 +24,7 @@ export interface PeerInboxDependencies
     | 'freshness'
     | 'service'
   > {
-  readonly repairer: HistoryRepairer;
+  readonly repairer: LogRepairer;
   readonly notifier: Pick<ChangeNotifier, 'updatePeers'>;
   readonly catchUpReporter: Pick<CatchUpReporter, 'onLinkBacklogged'>;
 }

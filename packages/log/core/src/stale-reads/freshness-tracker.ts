@@ -28,7 +28,7 @@ const URGENT_MS = 10_000;
 
 export interface FreshnessDependencies
   extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'traffic'> {
-  /** A proof says nothing about a state whose history may be another than the leader's. */
+  /** A proof says nothing about a state whose lineage may differ from the leader's. */
   readonly isConfirmed: () => boolean;
 }
 

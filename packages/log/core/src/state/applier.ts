@@ -9,7 +9,7 @@
 import type { ChosenEntry, SlotEntry, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { LogDriver } from '../log/log-driver.js';
-import { UnrepairedError } from '../log/history-repairer.js';
+import { UnrepairedError } from '../log/log-repairer.js';
 import type { LogStore, StateMachine } from '../ports.js';
 import { ApplyError } from './apply-failure.js';
 

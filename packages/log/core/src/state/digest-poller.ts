@@ -86,8 +86,8 @@ export class DigestPoller {
    *
    * Rule: an established leader learns no chosen values from its peers. It fills the slots that one claims with no-ops.
    * Why safe: it knows all that was chosen at lower ballots. So such a peer has either heard of a higher ballot, which
-   *   will depose this leader anyway, or has another history, which must not replace the quorum's. The no-ops let a
-   *   comparison cover that history.
+   *   will depose this leader anyway, or has another lineage, which must not replace the quorum's. The no-ops let a
+   *   comparison cover that peer's log.
    */
   screen(message: Message): Message | null {
     const { node } = this.deps;
@@ -195,7 +195,7 @@ export class DigestPoller {
       dataVoters.some((voter) => responseOf(voter.replicaId) === undefined && neighbors.find(voter));
     const isSupported =
       trust.areDigestsConfirmed || (responded >= majorityOf(voters.length) && !expectsResponse);
-    const digest: StateDigest = { history: own.history, contents: own.contents };
+    const digest: StateDigest = { chain: own.chain, contents: own.contents };
     return isSupported ? { type: 'uncontested', digest } : UNDECIDED;
   }
 }

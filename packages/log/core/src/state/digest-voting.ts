@@ -7,7 +7,7 @@ import { type Digest, majorityOf, type Slot } from '@kvd/paxos';
 /** The hashes of a state after some slot. */
 export interface StateDigest {
   /** The running hash of all slots so far. */
-  readonly history: string;
+  readonly chain: string;
   /** A hash of the contents, if the running hash does not cover them and the state machine has one. */
   readonly contents: string | null;
 }
@@ -46,7 +46,7 @@ export const UNDECIDED = { type: 'undecided' } as const;
 export const NO_DIGEST: Digest = { slot: 0, hash: '' };
 
 export function conflict(a: StateDigest, b: StateDigest): boolean {
-  return a.history !== b.history || (a.contents !== null && b.contents !== null && a.contents !== b.contents);
+  return a.chain !== b.chain || (a.contents !== null && b.contents !== null && a.contents !== b.contents);
 }
 
 type Tally = Exclude<Verdict, { type: 'uncontested' }>;
@@ -70,27 +70,25 @@ export function tally(votes: readonly Vote[], voters: number): Tally {
 }
 
 /**
- * A replica without a hash of its contents, as during a deployment that adds one, votes only on the history. The majority's
+ * A replica without a hash of its contents, as during a deployment that adds one, votes only on the hash chain. The majority's
  * digest may then have no contents, and ends no contest about them (confirmation.ts).
  */
 function tallyDigests(digests: readonly StateDigest[], voters: number): Tally {
-  const histories = digests.map((digest) => digest.history);
-  const history = majorityIn(histories, voters);
-  const allContents = digests.flatMap((digest) =>
-    digest.history === history ? (digest.contents ?? []) : [],
-  );
+  const chains = digests.map((digest) => digest.chain);
+  const chain = majorityIn(chains, voters);
+  const allContents = digests.flatMap((digest) => (digest.chain === chain ? (digest.contents ?? []) : []));
   const contents = majorityIn(allContents, voters);
-  if (history !== null && (contents !== null || new Set(allContents).size <= 1))
-    return { type: 'majority', digest: { history, contents } };
-  if (new Set(histories).size <= 1 && new Set(allContents).size <= 1) return UNDECIDED;
+  if (chain !== null && (contents !== null || new Set(allContents).size <= 1))
+    return { type: 'majority', digest: { chain, contents } };
+  if (new Set(chains).size <= 1 && new Set(allContents).size <= 1) return UNDECIDED;
   const hasEveryVote =
     digests.length === voters &&
-    digests.every((digest) => digest.history !== history || digest.contents !== null);
+    digests.every((digest) => digest.chain !== chain || digest.contents !== null);
   return hasEveryVote ? { type: 'split' } : contestAmong(digests);
 }
 
 function contestAmong(digests: readonly StateDigest[]): Tally {
-  const isAboutContents = digests.some((a) => digests.some((b) => a.history === b.history && conflict(a, b)));
+  const isAboutContents = digests.some((a) => digests.some((b) => a.chain === b.chain && conflict(a, b)));
   return { type: 'contested', isAboutContents };
 }
 
@@ -107,12 +105,12 @@ const CONTESTED_CONTENTS = 'contested-contents';
 
 function encodeDigest(digest: StateDigest | null): string {
   if (digest === null) return '';
-  return digest.contents === null ? digest.history : digest.history + SEPARATOR + digest.contents;
+  return digest.contents === null ? digest.chain : digest.chain + SEPARATOR + digest.contents;
 }
 
 function decodeDigest(text: string): StateDigest | null {
-  const [history = '', contents = null] = text.split(SEPARATOR);
-  return history === '' ? null : { history, contents };
+  const [chain = '', contents = null] = text.split(SEPARATOR);
+  return chain === '' ? null : { chain, contents };
 }
 
 /** Null means that the replica abstains. */

@@ -201,7 +201,7 @@ export class DivergenceDetector {
         trust.dispatch({ type: 'overruled', isAboutContents: verdict.digest.contents !== null });
         return this.onDiverged({
           isSplit: false,
-          isLogIntact: own.digest.history === verdict.digest.history,
+          isLogIntact: own.digest.chain === verdict.digest.chain,
           slot,
           index: own.index,
           agreedIndex,
@@ -228,7 +228,7 @@ export class DivergenceDetector {
     const { ports, node } = this.deps;
     const { state } = ports;
     const hash: ContentHash = state.hashContents?.(slot >= node.chosenThrough) ?? { type: 'none' };
-    const digest = { history: state.stateHash, contents: hash.type === 'computed' ? hash.hex : null };
+    const digest = { chain: state.stateHash, contents: hash.type === 'computed' ? hash.hex : null };
     return { digest, contentHash: hash.type, index: state.index ?? 0, ageTicks: 0 };
   }
 

@@ -1,6 +1,6 @@
 /**
  * Manages this replica's state (the data that results from applying the log) for the replica's main loop. It
- * connects the parts that apply slots, transfer snapshots, keep the history and compare digests, and repairs the state.
+ * connects the parts that apply slots, transfer snapshots, truncate the log and compare digests, and repairs the state.
  *
  * The state becomes "distrusted" if reading, writing or applying fails, or if its hash differs from the majority's. It
  * is then repaired by a reload from disk or by a peer's snapshot (state-trust.ts). Meanwhile the replica serves nothing
@@ -15,8 +15,8 @@ import type { ChosenEntry, PaxosNode, RecoveredLog, ReplicaId, Slot } from '@kvd
 import { KvdError, messageOf } from '@kvd/protocol';
 import type { LogOptions, LogPorts } from '../api.js';
 import { GapGuard } from '../log/gap-guard.js';
-import type { HistoryRepairer } from '../log/history-repairer.js';
-import { HistoryManager } from '../log/history-manager.js';
+import type { LogRepairer } from '../log/log-repairer.js';
+import { LogKeeper } from '../log/log-keeper.js';
 import type { LogDriver } from '../log/log-driver.js';
 import { LogWindow } from '../log/log-window.js';
 import { Retention } from '../log/retention.js';
@@ -59,7 +59,7 @@ export interface StateManagerDependencies
   > {
   /** `heldThrough`: all voters other than witnesses have every chosen value through this slot on disk. */
   readonly membership: Pick<MembershipManager, 'heldThrough' | 'progress' | 'wantsProposalPause'>;
-  readonly repairer: Pick<HistoryRepairer, 'read' | 'lostThrough'>;
+  readonly repairer: Pick<LogRepairer, 'read' | 'lostThrough'>;
   /** Called after a slot was applied. */
   readonly onApplied: (entry: ChosenEntry, results: readonly unknown[]) => void;
   /** Called when the slots through `slot` were skipped by installing a snapshot. */
@@ -73,7 +73,7 @@ export interface StateManagerDependencies
 export class StateManager {
   readonly trust: TrustKeeper;
   readonly applier: Applier;
-  readonly history: HistoryManager;
+  readonly logKeeper: LogKeeper;
   readonly divergence: DivergenceDetector;
   readonly snapshots: SnapshotTransfers;
   private readonly retention: Retention;
@@ -131,7 +131,7 @@ export class StateManager {
       () => service.retainFrom(),
       deps.toTicks(SNAPSHOT_TIMEOUT_MS),
     );
-    this.gapGuard = new GapGuard(deps, () => !trust.isLogSuspect && this.history.truncator.hasReadHistory);
+    this.gapGuard = new GapGuard(deps, () => !trust.isLogSuspect && this.logKeeper.truncator.hasReadHistory);
     const shared = { ...deps, trust, applier: this.applier, retention: this.retention };
     this.snapshots = new SnapshotTransfers(shared, {
       maySend: () => trust.isTrusted && options.witness !== true,
@@ -146,14 +146,14 @@ export class StateManager {
       // The log continues from the snapshot while the state is being loaded, however long that takes. So no peer has
       // to retain those slots, and this replica votes meanwhile.
       onStored: (slot, configurations, from) => {
-        this.history.continueLogFrom(slot, configurations, from);
+        this.logKeeper.continueLogFrom(slot, configurations, from);
         trust.dispatch({ type: 'snapshot-stored', slot });
         handler.yieldThen(() => deps.onProgress());
       },
       onInstalled: (slot, isAgreed) => this.onSnapshotInstalled(slot, isAgreed),
       onAborted: (reason, whileInstalling) => this.onSnapshotAborted(reason, whileInstalling),
     });
-    this.history = new HistoryManager({
+    this.logKeeper = new LogKeeper({
       ...shared,
       snapshotNeedsFrom: () => this.snapshots.sender.logNeededFrom,
     });
@@ -192,11 +192,11 @@ export class StateManager {
     this.retention.tick();
     this.snapshots.receiver.tick();
     this.repair();
-    if (this.trust.isTrusted && !this.driver.hasFailed) this.history.tick();
+    if (this.trust.isTrusted && !this.driver.hasFailed) this.logKeeper.tick();
   }
 
   close(): void {
-    if (this.trust.isTrusted && !this.driver.hasFailed) this.history.truncator.markHistory(1);
+    if (this.trust.isTrusted && !this.driver.hasFailed) this.logKeeper.truncator.markHistory(1);
     this.snapshots.abortAll('stopping');
   }
 
@@ -245,7 +245,7 @@ export class StateManager {
   whyNotInstallable(slot: Slot): string {
     if (this.trust.isTrusted && slot <= this.ports.state.appliedThrough)
       return 'the current state is not older than the snapshot';
-    return slot < this.history.truncator.truncatedThrough
+    return slot < this.logKeeper.truncator.truncatedThrough
       ? 'the log is already truncated beyond the snapshot'
       : '';
   }
@@ -301,7 +301,7 @@ export class StateManager {
       done();
       if (error) this.onFailure(error);
       else {
-        this.history.finishInstall(recovered());
+        this.logKeeper.finishInstall(recovered());
         if (this.trust.isTrusted) this.applier.resume();
       }
       this.deps.onProgress();
@@ -409,7 +409,7 @@ export class StateManager {
         isTrustworthy &&
         (appliedThrough > this.node.chosenThrough || appliedThrough >= unloadedSnapshot)
       ) {
-        this.history.continueLogFrom(appliedThrough, configurations);
+        this.logKeeper.continueLogFrom(appliedThrough, configurations);
         this.onSnapshotInstalled(appliedThrough, false);
       } else if (isTrustworthy) this.resumeTrusted('reload');
       this.deps.onProgress();

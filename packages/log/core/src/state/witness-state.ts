@@ -49,7 +49,7 @@ export class WitnessState implements StateMachine {
   }
 
   apply(slot: Slot, value: Value): readonly null[] {
-    // Safety rule S6 of PROTOCOL.md: slots are applied in order, without gaps, once.
+    // Safety rule S6 of PROTOCOL.md: slots are applied consecutively, and once.
     if (slot !== this.appliedThrough + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
     this.appliedThrough = slot;

@@ -44,7 +44,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
     }) => {
       // The argument is the highest slot that is safe to truncate. This one keeps S9, but ignores W1.
       wrap(
-        stateManager.history.truncator,
+        stateManager.logKeeper.truncator,
         'earlyBound',
         (earlyBound) => () => earlyBound(ports.state.durableThrough - node.history.alpha),
       );

@@ -146,7 +146,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     }) => {
       // `witnessBound()` is the highest slot that may be truncated in a cluster with a witness.
       if (options.witness === true)
-        stateManager.history.truncator.witnessBound = () => Number.POSITIVE_INFINITY;
+        stateManager.logKeeper.truncator.witnessBound = () => Number.POSITIVE_INFINITY;
     },
   },
   {

@@ -178,7 +178,7 @@ export class ProcessRecorder {
     const { out } = this.node.context;
     let purgeThrough = 0;
     wrap(
-      stateManager.history.truncator,
+      stateManager.logKeeper.truncator,
       'earlyBound',
       (bound) => (safeThrough) => (purgeThrough = bound(safeThrough)),
     );

@@ -1,5 +1,5 @@
 /**
- * Keeps the log's history in step with the state: it truncates behind snapshots, continues the log from a peer's snapshot,
+ * Keeps the log in step with the state: it truncates behind snapshots, continues the log from a peer's snapshot,
  * and reports history that is lost. The rules are S9 and S10 of PROTOCOL.md, and L14 to L16 of WAL.md.
  */
 import type { ConfigurationAt, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
@@ -7,17 +7,17 @@ import type { MembershipManager } from '../membership/membership.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { Applier } from '../state/applier.js';
 import type { TrustKeeper } from '../state/trust-keeper.js';
-import type { HistoryRepairer } from './history-repairer.js';
+import type { LogRepairer } from './log-repairer.js';
 import { LogTruncator, MARK_HISTORY_MS } from './log-truncator.js';
 import type { Retention } from './retention.js';
 
-export interface HistoryManagerDependencies
+export interface LogKeeperDependencies
   extends Pick<
     ReplicaContext,
     'options' | 'ports' | 'service' | 'tracer' | 'node' | 'logDriver' | 'toTicks'
   > {
   readonly membership: Pick<MembershipManager, 'heldThrough' | 'progress' | 'wantsProposalPause'>;
-  readonly repairer: Pick<HistoryRepairer, 'lostThrough'>;
+  readonly repairer: Pick<LogRepairer, 'lostThrough'>;
   readonly applier: Pick<Applier, 'damage' | 'isTakingSnapshot'>;
   readonly trust: Pick<TrustKeeper, 'current' | 'dispatch'>;
   readonly retention: Retention;
@@ -25,10 +25,10 @@ export interface HistoryManagerDependencies
   readonly snapshotNeedsFrom: () => Slot;
 }
 
-export class HistoryManager {
+export class LogKeeper {
   readonly truncator: LogTruncator;
 
-  constructor(private readonly deps: HistoryManagerDependencies) {
+  constructor(private readonly deps: LogKeeperDependencies) {
     const { state, log } = deps.ports;
     this.truncator = new LogTruncator(
       deps.options.snapshotSlots,

@@ -59,7 +59,7 @@ interface Round {
   readonly done: () => void;
 }
 
-export interface HistoryRepairerDependencies
+export interface LogRepairerDependencies
   extends Pick<
     ReplicaContext,
     | 'identity'
@@ -81,7 +81,7 @@ export interface HistoryRepairerDependencies
   readonly onProgress: () => void;
 }
 
-export class HistoryRepairer {
+export class LogRepairer {
   /** In ascending order. */
   private unrepaired: Unrepaired[] = [];
   /** The slots that wait for a round. */
@@ -99,7 +99,7 @@ export class HistoryRepairer {
   /** The peers for which a page is being read. */
   private readonly serving = new Set<ReplicaId>();
 
-  constructor(private readonly deps: HistoryRepairerDependencies) {}
+  constructor(private readonly deps: LogRepairerDependencies) {}
 
   /** The last slot of which no member has a copy, or 0. */
   get lostThrough(): Slot {
