@@ -1,5 +1,6 @@
 /** WebSocket building blocks that clients and replicas share. */
 export { type WebSocket, WebSocketServer } from 'ws';
+export { AcceptedConnection, type CloseCause } from './accepted-connection.js';
 export { type TlsDialler, tlsDialer, type TlsOptions } from './client-tls.js';
 export * from './liveness.js';
 export * from './loopback.js';

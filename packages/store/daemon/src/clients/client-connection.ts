@@ -36,17 +36,12 @@ import {
   type Welcome,
 } from '@kvd/store-protocol';
 import type { LogEvent, ReplySink, WatchSink } from '@kvd/store-service';
-import { WebSocket } from 'ws';
 import {
-  asBytes,
+  AcceptedConnection,
   asRefusal,
-  type CheckedConnection,
-  CLOSE,
-  type CloseCode,
-  closeCodeOf,
-  closeReason,
-  FrameCoalescer,
+  type CloseCause,
   type LivenessCheck,
+  type WebSocket,
 } from '@kvd/socket';
 
 /** Authentication and authorization failures, which are logged. */
@@ -122,15 +117,9 @@ export interface ClientConnectionHost {
   logRefusal(connection: ClientConnection, reason: string): void;
 }
 
-export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandler {
+export class ClientConnection extends AcceptedConnection implements ReplySink, WatchSink, ClientFrameHandler {
   /** The client's name from its hello; empty until then. */
   name = '';
-  /** 'doomed' means that nothing more is sent or handled, and that the connection is about to be terminated. */
-  private phase: 'handshake' | 'open' | 'doomed' | 'closed' = 'handshake';
-  private readonly coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.sendFrame(frame));
-  private readonly liveness: CheckedConnection;
-  /** Fires if the hello does not arrive in time. */
-  private readonly deadline: NodeJS.Timeout;
   /** The bytes held for each unanswered request, by request id. */
   private readonly unanswered = new Map<number, number>();
   private unansweredBytes = 0;
@@ -138,7 +127,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
 
   constructor(
     private readonly listener: ClientConnectionHost,
-    private readonly ws: WebSocket,
+    ws: WebSocket,
     socket: Duplex,
     readonly remoteAddress: string,
     /** The token that the client presented. */
@@ -146,13 +135,13 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     /** True if the client did not send EXTENDED_WELCOME_HEADER. Its hello is refused. */
     private readonly isTooOld: boolean,
   ) {
-    this.liveness = listener.liveness.add(ws, socket, (reason) => this.terminate(reason));
-    this.deadline = setTimeout(() => {
-      this.end(CLOSE.handshakeTimeout, 'timed out waiting for the hello');
-    }, listener.limits.handshakeMs);
-    ws.on('message', (data, isBinary) => this.onMessage(asBytes(data), isBinary));
-    ws.on('error', (error) => this.onSocketError(error.message));
-    ws.on('close', () => this.onClosed('closed'));
+    const { handshakeMs, bufferedSoftBytes, bufferedHardBytes } = listener.limits;
+    super(ws, socket, {
+      liveness: listener.liveness,
+      handshakeMs,
+      backlogBytes: bufferedSoftBytes,
+      unreadBytesMax: 2 * bufferedHardBytes,
+    });
     if (!isTooOld) this.sendFrame(encodeWelcome(listener.welcome()));
   }
 
@@ -162,11 +151,6 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
 
   get openWatches(): number {
     return this.watches.size;
-  }
-
-  /** The bytes of responses and events that the client has not read yet. */
-  get bufferedBytes(): number {
-    return this.ws.bufferedAmount + this.coalescer.pendingBytes;
   }
 
   /** Responds to a request. Only the first response is sent, and none once the connection has ended. */
@@ -185,29 +169,22 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   notify(watchId: number, message: WatchMessage): void {
     if (!this.watches.has(watchId)) return;
     if (message.type === 'ended') this.watches.delete(watchId);
-    if (this.maySend()) this.coalescer.push(encodeWatchMessage(watchId, message));
+    if (this.maySend()) this.send(encodeWatchMessage(watchId, message));
   }
 
   /** Sends an updated welcome. */
   sendWelcome(welcome: Uint8Array): void {
-    if (!this.isEnded() && !this.isTooOld) this.coalescer.push(welcome);
+    if (!this.isTooOld) this.send(welcome);
   }
 
   onHello(hello: ClientHello): void {
-    if (this.isEnded()) return;
-    if (this.phase === 'open') throw new KvdError('KVD_BAD_FRAME', 'unexpected second hello');
+    if (this.isClosed) return;
     if (this.isTooOld) {
       const message = `this client is too old: upgrade it to release ${OLDEST_PEER_RELEASE} or later. A client of your own must send the header ${EXTENDED_WELCOME_HEADER}`;
       throw new KvdError('KVD_PROTOCOL_VERSION', message);
     }
-    const welcome = this.listener.welcome();
-    // An empty cluster id means that this end does not know the id yet.
-    if (hello.clusterId !== '' && welcome.clusterId !== '' && hello.clusterId !== welcome.clusterId) {
-      throw new KvdError('KVD_WRONG_CLUSTER', `this is cluster ${welcome.clusterId}, not ${hello.clusterId}`);
-    }
+    this.acceptHello(hello.clusterId, this.listener.welcome().clusterId);
     this.name = hello.name;
-    this.phase = 'open';
-    clearTimeout(this.deadline);
   }
 
   onRequest(requestId: number, request: Request): void {
@@ -263,47 +240,30 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (this.watches.delete(watchId)) this.listener.handler.onUnwatch(this, watchId);
   }
 
-  /** Sends the error to the client, and closes the connection. */
-  refuse(error: KvdError): void {
-    if (this.phase === 'closed') return;
-    // Request id 0: the error concerns the connection, not one request.
-    this.coalescer.push(encodeResponse(0, errorResponse(error.code, error.message)));
-    this.listener.logConnection('warn', 'client-refused', this, `${error.code}: ${error.message}`);
-    this.end(closeCodeOf(error), error.message);
-  }
-
-  /** Flushes buffered messages and closes the connection. */
-  end(code: CloseCode, reason: string): void {
-    if (this.phase === 'closed') return;
-    this.coalescer.flush();
-    this.ws.close(code, closeReason(reason));
-    this.onClosed(reason);
-  }
-
-  /**
-   * Returns false if the connection has ended.
-   * @throws KvdError KVD_BAD_FRAME: no hello has been received yet
-   */
-  private checkOpen(what: string): boolean {
-    if (this.phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', `${what} before the hello`);
-    return this.phase === 'open';
-  }
-
-  private isEnded(): boolean {
-    return this.phase === 'doomed' || this.phase === 'closed';
-  }
-
-  private onMessage(bytes: Uint8Array, isBinary: boolean): void {
-    if (this.isEnded()) return;
-    this.liveness.onActivity();
+  protected onFrame(bytes: Uint8Array): void {
     try {
-      if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'unexpected text message');
       // Calls this object's onHello(), onRequest(), onWatch() and so on for each message in the frame.
       decodeClientFrame(bytes, this);
     } catch (error) {
       this.refuse(asRefusal(error));
     }
-    this.applyBackpressure();
+  }
+
+  protected onRefused({ code, message }: KvdError): Uint8Array {
+    this.listener.logConnection('warn', 'client-refused', this, `${code}: ${message}`);
+    // Request id 0: the error concerns the connection, not one request.
+    return encodeResponse(0, errorResponse(code, message));
+  }
+
+  protected onClosed(cause: CloseCause, reason: string): void {
+    if (cause === 'cut') this.listener.logConnection('warn', 'client-cut', this, reason);
+    else if (cause === 'broken') this.listener.logConnection('warn', 'client-broken', this, reason);
+    this.listener.release(this.unansweredBytes);
+    this.unanswered.clear();
+    this.unansweredBytes = 0;
+    this.watches.clear();
+    this.listener.logConnection('debug', 'client-closed', this, reason);
+    this.listener.remove(this);
   }
 
   /** Returns why a request cannot be accepted. Otherwise reserves its bytes with the listener and returns null. */
@@ -315,17 +275,6 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
       return 'too many bytes of pending requests on this connection';
     if (!this.listener.admit(bytes)) return 'too many bytes of pending requests on this replica';
     return null;
-  }
-
-  /** True if a message may be sent. Disconnects a client whose unread responses exceed twice `bufferedHardBytes`. */
-  private maySend(): boolean {
-    if (this.phase !== 'open') return false;
-    const buffered = this.bufferedBytes;
-    if (buffered <= 2 * this.listener.limits.bufferedHardBytes) return true;
-    // Terminate later: the caller is in the middle of responding, and must not be reentered through onClosed().
-    this.phase = 'doomed';
-    setImmediate(() => this.terminate(`${buffered} bytes of responses are unread`));
-    return false;
   }
 
   private sendResponse(requestId: number, response: Response): void {
@@ -342,60 +291,6 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
       const message = `the response is too large: ${bytes.length} bytes (limit ${CLIENT_FRAME_BYTES_MAX})`;
       bytes = encodeResponse(requestId, errorResponse('KVD_TOO_LARGE', message));
     }
-    this.coalescer.push(bytes);
-  }
-
-  private sendFrame(frame: Uint8Array): void {
-    if (this.ws.readyState !== WebSocket.OPEN) return;
-    this.ws.send(frame, this.onSent);
-    this.applyBackpressure();
-  }
-
-  private readonly onSent = (): void => {
-    if (this.ws.isPaused && this.bufferedBytes < this.listener.limits.bufferedSoftBytes / 2) this.ws.resume();
-  };
-
-  private applyBackpressure(): void {
-    if (
-      this.phase === 'open' &&
-      !this.ws.isPaused &&
-      this.bufferedBytes > this.listener.limits.bufferedSoftBytes
-    ) {
-      this.ws.pause();
-    }
-  }
-
-  private terminate(reason: string): void {
-    if (this.phase === 'closed') return;
-    this.listener.logConnection('warn', 'client-cut', this, reason);
-    this.coalescer.clear();
-    this.ws.terminate();
-    this.onClosed(reason);
-  }
-
-  /**
-   * Only logs and cleans up. When a message is too large or not masked, the `ws` library itself closes the connection
-   * and sends the client the reason.
-   */
-  private onSocketError(reason: string): void {
-    if (this.phase === 'closed') return;
-    this.listener.logConnection('warn', 'client-broken', this, reason);
-    this.onClosed(reason);
-  }
-
-  /** Ends the connection for the listener and the replica. The socket may take longer to close. */
-  private onClosed(reason: string): void {
-    if (this.phase === 'closed') return;
-    this.phase = 'closed';
-    clearTimeout(this.deadline);
-    this.liveness.remove();
-    this.listener.release(this.unansweredBytes);
-    this.unanswered.clear();
-    this.unansweredBytes = 0;
-    this.watches.clear();
-    // A paused socket would never receive the other end's close frame.
-    if (this.ws.isPaused) this.ws.resume();
-    this.listener.logConnection('debug', 'client-closed', this, reason);
-    this.listener.remove(this);
+    this.send(bytes);
   }
 }
