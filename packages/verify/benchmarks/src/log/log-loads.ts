@@ -44,12 +44,14 @@ const KINDS = {
     client: 'entries',
     inFlight: 1,
   },
-  http: { title: 'a small object over HTTP, on 64 connections', member: 'json', client: 'http' },
+  http: { title: 'a small object from node:http, on 64 connections', member: 'json', client: 'http' },
+  'http-raw': { title: 'the same from bare sockets', member: 'json', client: 'http-raw' },
 } satisfies Record<string, Kind>;
 type Name = keyof typeof KINDS;
 
 const LOAD = { inFlight: 64, bytes: 0 };
 const SOAK_SAMPLE_SECONDS = 30;
+const SOAK_SAMPLES_MIN = 3;
 const MIB = 1024 * 1024;
 
 export const benchmark = defineBenchmark({
@@ -98,22 +100,24 @@ async function measure(name: Name, seconds: number): Promise<number> {
 async function soak(minutes: number, sandbox: Sandbox): Promise<void> {
   const leader = await startCounter(bankMember('json'), sandbox);
   const client = await startClient('submit', leader, sandbox);
-  const liveMib = async ({ url }: CounterMember): Promise<string> =>
-    ((await fetchJson<{ live: number }>(`${url}/memory`)).live / MIB).toFixed(1);
-  const sampleSeconds = Math.min(SOAK_SAMPLE_SECONDS, 60 * minutes);
+  const followers = leader.members.filter(({ url }) => url !== leader.url);
+  const samples = Math.max(SOAK_SAMPLES_MIN, Math.round((60 * minutes) / SOAK_SAMPLE_SECONDS));
+  const sampleSeconds = (60 * minutes) / samples;
   const rows: string[][] = [];
-  for (let elapsed = sampleSeconds; elapsed <= 60 * minutes; elapsed += sampleSeconds) {
+  for (let sample = 1; sample <= samples; sample += 1) {
     const { commands, seconds } = await runLoad(client, LOAD, sampleSeconds);
-    rows.push([
-      String(elapsed),
-      (commands / seconds).toFixed(0),
-      await liveMib(leader),
-      await liveMib(client),
-    ]);
+    const memory = await Promise.all([leader, ...followers, client].map(memoryOf));
+    rows.push([(sample * sampleSeconds).toFixed(0), (commands / seconds).toFixed(0), ...memory]);
   }
+  console.log('Memory is in MiB: live after a collection / resident.\n');
   console.log(
-    markdownTable(['seconds', 'commands per second', "the leader's live MiB", "the client's live MiB"], rows),
+    markdownTable(['seconds', 'commands per second', 'leader', 'follower', 'follower', 'client'], rows),
   );
+}
+
+async function memoryOf({ url }: CounterMember): Promise<string> {
+  const { live, resident } = await fetchJson<{ live: number; resident: number }>(`${url}/memory`);
+  return `${(live / MIB).toFixed(1)} / ${(resident / MIB).toFixed(0)}`;
 }
 
 async function startClient(kind: string, leader: CounterLeader, sandbox: Sandbox): Promise<CounterMember> {
