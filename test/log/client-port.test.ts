@@ -2,12 +2,9 @@
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { dialWebSocket } from '@kvd/socket';
-import { encodeClientHello, PROTOCOL_VERSION } from '@kvd/store-protocol';
 import { test } from 'tap';
 import {
-  type ClientRequest,
   type ClientResponse,
-  decodeClientResponses,
   decodeOutcome,
   encodeClientRequest,
 } from '../../packages/common/protocol/src/machine.js';
@@ -15,6 +12,7 @@ import { TestAuthority } from '../security/support/certificates.js';
 import { jsonLines, kvctlBin, runProgram } from '../support/cluster.js';
 import { call } from './support/admin.js';
 import { ClientLogs } from './support/client-logs.js';
+import { rawClient } from './support/raw-client.js';
 
 type Log = Awaited<ReturnType<ClientLogs['openOne']>>;
 
@@ -25,33 +23,6 @@ async function post(log: Log, path: string, body?: string | Uint8Array<ArrayBuff
     headers,
   });
   return { status: response.status, ...((await response.json()) as object) };
-}
-
-/** A client that speaks the protocol by itself. */
-async function rawClient(log: Log) {
-  const ws = dialWebSocket(log.address ?? '', '/log/client', {}, null);
-  const waiting = new Map<number, (response: ClientResponse) => void>();
-  ws.on('message', (frame: Buffer) =>
-    decodeClientResponses(frame, {
-      onWelcome: () => undefined,
-      onResponse: (id, response) => waiting.get(id)?.(response),
-    }),
-  );
-  await once(ws, 'open');
-  ws.send(
-    encodeClientHello({
-      type: 'client-hello',
-      protocolVersion: PROTOCOL_VERSION,
-      clusterId: '',
-      name: 'raw',
-    }),
-  );
-  const request = (content: ClientRequest) =>
-    new Promise<ClientResponse>((resolve) => {
-      waiting.set(waiting.size + 1, resolve);
-      ws.send(encodeClientRequest(waiting.size, content));
-    });
-  return { ws, request };
 }
 
 test('commands, queries and entries work over HTTP at a follower', async (t) => {
@@ -95,6 +66,8 @@ test('commands, queries and entries work over HTTP at a follower', async (t) => 
   t.match(await post(log, 'queries/other'), { status: 404, code: 'KVD_NOT_FOUND' });
   t.match(await post(log, 'queries/map'), { status: 400 });
   t.match(await post(log, 'entries'), { status: 405 });
+  t.match(await post(log, 'command', '1'), { status: 404, code: 'KVD_NOT_FOUND', message: /log\/commands/ });
+  t.match(await post(log, 'commands', 'false'), { status: 400, message: /check has refused/ });
 
   await leader.submit({ bytes: Buffer.from('hi'), big: 5n });
   const events = await fetch(`http://${log.address}/v1/log/entries?from=1&follow=false`, {
@@ -103,7 +76,7 @@ test('commands, queries and entries work over HTTP at a follower', async (t) => 
   t.equal(events.headers.get('content-type'), 'text/event-stream');
   t.match(
     await events.text(),
-    /^(: up to date\n\n)?id: 3\ndata: \{"index":3,.*"command":\{"bytes":"aGk=","big":"5"\},"rejected":false\}\n\n/,
+    /^(: keep-alive\n\n)?id: 3\ndata: \{"index":3,.*"command":\{"bytes":"aGk=","big":"5"\},"rejected":false\}\n\n/,
   );
 });
 
@@ -120,7 +93,10 @@ test('kvctl log submits, queries and reads', async (t) => {
   const kvctl = (...args: string[]) =>
     runProgram(kvctlBin, ['log', ...args, `--endpoints=${log.address}`, '--timeout=60000']);
   t.match(await kvctl('submit', '{"echo":{"a":1}}', '--id', 'first'), { code: 0, stdout: '{"a":1}\n' });
-  t.match(await kvctl('submit', '{"reject":{}}'), { code: 1, stderr: /not allowed/ });
+  t.match(await kvctl('submit', '{"reject":{"missing":5,"code":"FUNDS"}}', '--output=json'), {
+    code: 1,
+    stderr: /"not allowed","missing":5,"rejectionCode":"FUNDS"/,
+  });
   t.match(await kvctl('submit', '{'), { code: 2, stderr: /not valid JSON/ });
   t.strictSame(jsonLines(await kvctl('query', 'echo', '[1]', '--output=json')), [{ result: [1] }]);
   t.match(
@@ -172,6 +148,10 @@ test("a client's certificate gives it its name, and none of a replica's rights",
     text: /"shop"/,
   });
   t.equal((await call(log, '/v1/log/queries/caller', { ca: pems.ca, method: 'POST' })).status, 401);
+  await t.rejects(as(authority.issue({ name: 'web', hosts: ['web.example'] })), {
+    code: 'KVD_UNAUTHENTICATED',
+    message: /tlsPeerNames/,
+  });
   for (const path of ['/v1/snapshot', '/v1/members', '/v1/log?from=1'])
     t.equal((await call(log, path, pems)).status, 401, path);
 });
@@ -218,6 +198,26 @@ test('bytes that are no command never enter the log, and a malformed frame close
     await new Promise((resolve) => raw.ws.once('close', resolve));
   }
   t.equal(await client.submit('good'), 1);
+});
+
+test('a result has a JSON form for every value that a command may hold', async (t) => {
+  const value = {
+    list: [Buffer.from('hi'), { bytes: Uint8Array.of(0, 1, 2).subarray(1) }, undefined],
+    at: new Date(5),
+    big: 5n,
+    nan: Number.NaN,
+  };
+  const queries = { value: () => value, buffer: () => Buffer.from('hi') };
+  const log = await new ClientLogs(t).openOne({ clients: { check: () => undefined, queries } });
+  const result = {
+    list: ['aGk=', { bytes: 'AQI=' }, null],
+    at: '1970-01-01T00:00:00.005Z',
+    big: '5',
+    nan: 'NaN',
+  };
+  t.strictSame(await post(log, 'queries/value'), { status: 200, index: 0, result });
+  t.equal(value.big, 5n, 'the state is not changed');
+  t.match(await post(log, 'queries/buffer'), { result: 'aGk=' });
 });
 
 test('a connection that holds too much is refused at once, and others are still served', async (t) => {

@@ -37,6 +37,7 @@ test('a client gets the values, results and errors of log.submit()', async (t) =
     message: 'a bad command',
     outcome: 'not-done',
   });
+  await t.rejects(client.submit(false), { code: 'KVD_BAD_REQUEST', message: /check has refused/ });
   await t.rejects(client.submit('forbidden'), { code: 'KVD_FORBIDDEN' });
   await t.rejects(client.submit(new Map()), { code: 'KVD_BAD_REQUEST' });
   await t.rejects(client.submit('x'.repeat(2 ** 20)), { code: 'KVD_TOO_LARGE' });
@@ -57,6 +58,8 @@ test('a client gets the values, results and errors of log.submit()', async (t) =
   const last = client.submit({ echo: 'last' });
   await client[Symbol.asyncDispose]();
   t.equal(await last, 'last');
+  const other = await logs.connect(log);
+  t.strictSame(await Promise.all([other.query('echo', 1), other.close()]), [1, undefined]);
   await t.rejects(client.submit(1), { code: 'KVD_CLOSED' });
 });
 
@@ -131,6 +134,7 @@ test('calls and a reader continue when the leader stops, and nothing is sent wit
   await until(async () => (await third.status()).leader === 0, 'the loss of the leader');
   const late = await logs.connect(third);
   await t.rejects(late.submit(0, { timeoutMs: 200 }), { code: 'KVD_UNAVAILABLE', outcome: 'not-done' });
+  await t.rejects(late.submit(0, { id: 'a', timeoutMs: 200 }), { message: /An earlier call with this id/ });
   await t.rejects(late.query('count', undefined, { timeoutMs: 200 }), { code: 'KVD_TIMEOUT' });
   await t.rejects(
     late.entries({ from: 3_001, timeoutMs: 200 }).next(),

@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { connectLog } from '@kvd/client';
 import { test } from 'tap';
 import { root } from '../support/cluster.js';
 import { freeAddress } from './support/counters.js';
@@ -59,6 +60,18 @@ test('commands provoke no full collection, and few system calls', {
   const collections = large.map(({ fullCollections }) => fullCollections);
   t.ok(Math.max(...collections) <= 1, `full collections for 200 MiB: ${collections.join()}`);
   t.equal(Math.min(...collections), 0);
+
+  await using client = await connectLog({ endpoints: peers[1], timeoutMs: 60_000 });
+  await leader.call('begin');
+  const command = new Uint8Array(16_384);
+  await Promise.all(
+    Array.from({ length: 64 }, async () => {
+      for (let n = 0; n < 200; n += 1) await client.submit(command);
+    }),
+  );
+  const { fullCollections: forClient } = await leader.call('end');
+  t.ok(forClient <= 1, `full collections for 200 MiB from a client: ${forClient}`);
+  await client.close();
 
   // The leader sends two accepts, and writes the ack file and the journal. A follower writes the ack file, and votes.
   const commands = 300;

@@ -46,6 +46,7 @@ export function clientsOf(machine: Recorder): ClientsOptions {
     check(command) {
       if (command === 'bad') throw new Error('a bad command');
       if (command === 'forbidden') throw new KvdError('KVD_FORBIDDEN', 'not for you');
+      return command !== false;
     },
     queries: {
       count: () => machine.commands.length,

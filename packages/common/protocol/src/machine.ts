@@ -2,5 +2,5 @@
 export * from './machine/client-frames.js';
 export * from './machine/json-values.js';
 export * from './machine/outcome.js';
-export { Rejection, storableCopyOf } from './machine/rejection.js';
+export { Rejection } from './machine/rejection.js';
 export * from './machine/values.js';

@@ -59,6 +59,7 @@ export class LogHost<Command, Result> {
   readonly #port: PeerPort;
   /** Null without the option `clients`. */
   readonly #clients: ClientPort | null;
+  readonly #pacer = new ScavengePacer();
   readonly #lag = new LagTracker(() => this.replica);
   #replica: MachineReplica<Command, Result> | null = null;
   /** Null without `admin: true`, and until the replica has been opened. */
@@ -243,7 +244,6 @@ export class LogHost<Command, Result> {
       directory: { opened },
       trace,
     } = this.#context;
-    const pacer = new ScavengePacer();
     return {
       log: this.#host.observe(opened.log),
       files: opened.files,
@@ -252,7 +252,7 @@ export class LogHost<Command, Result> {
       ...(opened.isWitness && { witnessState: new WitnessState(opened.log) }),
       transport: this.#host.mesh,
       buffers: new BufferPool(),
-      onGarbage: (bytes) => pacer.onGarbage(bytes),
+      onGarbage: (bytes) => this.#pacer.onGarbage(bytes),
       trace,
       // Session ids must be unique even if the application has seeded or mocked Math.random().
       random: () => randomInt(2 ** 32) / 2 ** 32,
@@ -311,6 +311,7 @@ export class LogHost<Command, Result> {
       protectedMode,
       ownHostNames: new Set(ownHostNames(directory.address, options.listen)),
       trace,
+      onGarbage: (bytes) => this.#pacer.onGarbage(bytes),
       replica: () =>
         this.#host.mesh.isStarted && !this.#isClosing ? (this.replica as MachineReplica) : null,
     });

@@ -40,6 +40,8 @@ import { isClientRequest } from './clients/http-routes.js';
 
 const PATHS = SERVICE_PATHS['kvd/log'];
 const HANDSHAKE_MS = 5_000;
+/** Longer than proxies keep an idle connection. A request that crosses its closing would have an unknown outcome. */
+const CLIENT_IDLE_MS = 75_000;
 /** The file descriptors are the application's too. */
 const CONNECTIONS_MAX = 512;
 /** How long the other end has to close its connection. */
@@ -48,7 +50,8 @@ const CLOSE_MS = 500;
 // A joining replica takes an error code for the sign of the store (discovery.ts), so no response that it may get has one.
 const NOT_THE_STORE = {
   code: 'KVD_WRONG_CLUSTER',
-  message: 'this is a kvd/log cluster, not the key-value store: it has no keys',
+  message:
+    'this is a kvd/log cluster, not the key-value store: it has no keys. Call it with connectLog(), with kvctl log submit, query or entries, or below /v1/log/',
 };
 /** kvctl tries the next member after this code. */
 const WITHOUT_ADMIN = {
@@ -90,6 +93,7 @@ export class PeerPort {
       ...UPGRADE_OPTIONS,
       noDelay: true,
       requestTimeout: HANDSHAKE_MS,
+      ...(options.clients !== null && { keepAliveTimeout: CLIENT_IDLE_MS }),
       connectionsCheckingInterval: HANDSHAKE_MS,
     });
     this.#server.maxConnections = CONNECTIONS_MAX + (options.clients === null ? 0 : CLIENT_SOCKETS_MAX);

@@ -84,6 +84,7 @@ export class MachineService implements MachineMode {
     this.clients = new ClientSubmitter({
       log,
       state,
+      writer: ports.buffers.createWriter(),
       steadyMs: ports.steadyMs,
       whyNotReady,
       checkId: (id) => this.submitter.checkId(id),

@@ -68,6 +68,9 @@ const groupHeader = {
 const commands = list('commands', GROUP_COMMANDS_MAX, commandCodec);
 const seenMs = uint('cluster time');
 
+/** A checksum of a caller's name or address, by which the sessions of clients are counted. */
+export const ownerCodec = str('owner', 8);
+
 const ENTRIES = {
   /** A group without `seenMs`, as in the logs of release 0.7.0. It is only read. */
   group: [1, { ...groupHeader, commands }],
@@ -83,7 +86,7 @@ const ENTRIES = {
   /** A restore or a recovery writes it, alone in its slot (index-gaps.ts). Requires the capability `index-gaps`. */
   'skip-indexes': [6, { nextIndex: uint('index') }],
   /** The sessions of remote clients (client-sessions.ts). They require the capability `client-sessions`. */
-  'open-client': [16, { key: sessionFields.key }],
+  'open-client': [16, { key: sessionFields.key, owner: ownerCodec }],
   'client-group': [
     17,
     {

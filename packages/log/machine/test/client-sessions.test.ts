@@ -5,7 +5,7 @@ import { type ClientSession, ClientSessions } from '../src/state/client-sessions
 const keyOf = (name: string): string => name.repeat(32);
 
 function open(sessions: ClientSessions, name: string, nowMs = 0): ClientSession {
-  sessions.open(keyOf(name), nowMs);
+  sessions.open(keyOf(name), 'shop', nowMs);
   return sessions.withKey(keyOf(name)) as ClientSession;
 }
 
@@ -34,15 +34,35 @@ function apply(
   return true;
 }
 
-t.test('a further session ends the least recently used, which never returns', async (t) => {
+t.test('at the limit, only an idle session makes way, and it never returns', async (t) => {
   const sessions = new ClientSessions(2);
   const [a, b] = [open(sessions, 'a'), open(sessions, 'b')];
   apply(sessions, a, 1);
-  open(sessions, 'c');
+  t.notOk(sessions.open(keyOf('c'), 'shop', 60_000));
+  t.ok(sessions.open(keyOf('c'), 'shop', 60_001));
   t.strictSame([a.hasEnded, b.hasEnded], [false, true]);
-  open(sessions, 'b');
+  t.ok(sessions.open(keyOf('b'), 'shop', 60_001));
   t.notOk(apply(sessions, b, 1), 'not even if its opening is in the log again');
 });
+
+t.test(
+  'a caller that has taken all sessions leaves a reserve to the others, also after a snapshot',
+  async (t) => {
+    const sessions = new ClientSessions(100);
+    const openMany = (table: ClientSessions, owner: string, digit: string): number =>
+      Array.from({ length: 200 }, (_, n) => String(n).padStart(32, digit)).filter((key) =>
+        table.open(key, owner, 0),
+      ).length;
+    t.equal(openMany(sessions, 'greedy', 'a'), 100);
+    const copy = new ClientSessions(100);
+    for (const block of sessions.capture()) copy.load(block);
+    for (const table of [sessions, copy])
+      t.strictSame(
+        [openMany(table, 'greedy', 'b'), openMany(table, 'shop', 'c'), openMany(table, 'bank', 'd')],
+        [0, 5, 3],
+      );
+  },
+);
 
 t.test('the session with the most bytes loses its results, and still knows its calls', async (t) => {
   const sessions = new ClientSessions(10, 10_000);

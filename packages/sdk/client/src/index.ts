@@ -111,6 +111,7 @@ export type {
   ConnectLogOptions,
   LogClient,
   LogClientEntry,
+  UncertainLogClientEntry,
   LogEntriesOptions,
   LogSubmitOptions,
 } from './log/log-client.js';

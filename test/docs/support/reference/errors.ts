@@ -7,8 +7,6 @@ import { docstringsOf, sourcesOf } from './source.js';
 /** A code, and a table with its row alone. */
 type Entry = [code: string, markdown: string];
 
-/** The catalog has a status and an exit code for these, but neither the HTTP API nor kvctl reports them. */
-const ONLY_IN_LIBRARIES: readonly ErrorCode[] = ['KVD_REJECTED', 'KVD_MACHINE_FAILED', 'KVD_RESULT_LOST'];
 const NOT_OVER_HTTP: readonly ErrorCode[] = [
   'KVD_BAD_FRAME',
   'KVD_PROTOCOL_VERSION',
@@ -17,6 +15,7 @@ const NOT_OVER_HTTP: readonly ErrorCode[] = [
   'KVD_JOB_FAILED',
   'KVD_JOB_CANCELED',
   'KVD_NONDETERMINISTIC',
+  'KVD_MACHINE_FAILED',
 ];
 const RECOVERY_KINDS = [
   ['KVCTL_BACKUP_', 'store/recovery/src/errors.ts', 'BackupErrorKind'],
@@ -49,7 +48,6 @@ function entryOf(
 function kvdErrors(): Entry[] {
   return [...docstringsOf('common/protocol/src/errors.ts', 'ERRORS')].map(([name, { text }]) => {
     const code = name as ErrorCode;
-    if (ONLY_IN_LIBRARIES.includes(code)) return entryOf(code, text);
     return entryOf(code, text, {
       'HTTP status': NOT_OVER_HTTP.includes(code) ? '' : ERRORS[code].httpStatus,
       'exit code': exitCodeOf(new KvdError(code, '')),

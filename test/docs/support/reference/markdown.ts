@@ -30,7 +30,7 @@ const LITERAL = new RegExp(
     '(?:kvd |kvctl put )?--[a-z][a-z0-9-]*',
     'kvctl (?:(?:member|cluster|drill) )?(?:add|readmit|list|compact|log|shell|status)\\b',
     '(?:http://|ID=)?HOST:(?:PORT|\\d+)(?:,…)?',
-    '\\$SHELL|USER@HOST|/witness|\\b(?:kvd|bench|data)/',
+    '\\$SHELL|USER@HOST|/witness|\\b(?:kvd/log\\b|(?:kvd|bench|data)/)',
     '\\b(?:KVD|KVCTL|kvd)_\\w+',
     '(?<= )--?(?=[ ,;]|$)',
   ].join('|'),

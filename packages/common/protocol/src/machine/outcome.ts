@@ -110,6 +110,14 @@ export function detached(outcome: Outcome): Outcome {
   return decodeOutcome(encodeOutcome(outcome, CLUSTER_VERSION));
 }
 
+/** For the error of a command with an id. A caller that is repeating the command must not take "nothing was done" for its outcome. */
+export function withIdCaveat(error: KvdError): KvdError {
+  const hasNoOutcome = ['KVD_UNAVAILABLE', 'KVD_OVERLOADED', 'KVD_CLOSED'].includes(error.code);
+  if (hasNoOutcome && error.outcome === 'not-done')
+    error.message += '. An earlier call with this id may still have been applied: repeat it to find out';
+  return error;
+}
+
 export function errorOf({ code, message, cause }: Extract<Outcome, { type: 'failed' }>): KvdError {
   const error = new KvdError(code, message);
   if (cause !== undefined) error.cause = cause;

@@ -99,7 +99,7 @@ export class TlsPort {
       if (this.#options.certificates.settings.clients === 'optional') return null;
       return new KvdError(
         'KVD_UNAUTHENTICATED',
-        `this replica requires a client certificate (${this.#options.certificates.nameOf('tls-cert')}, ${this.#options.certificates.nameOf('tls-key')})`,
+        'this replica requires a client certificate (tls.cert and tls.key in a client, --tls-cert and --tls-key in kvctl)',
       );
     }
     const revocationReason = this.#options.certificates.revocationReasonOf(certificate);
@@ -152,7 +152,7 @@ export class TlsPort {
       this.#logPlainRefused(socket.remoteAddress ?? '');
       refuse(
         socket,
-        `${TLS_REQUIRED_MESSAGE}: connect by https://, with the CA of the cluster (${certificates.nameOf('tls-ca')})`,
+        `${TLS_REQUIRED_MESSAGE}: connect by https://, with the CA of the cluster (tls.ca in a client, --tls-ca in kvctl, ${certificates.nameOf('tls-ca')} in a replica)`,
       );
       socket.resume();
     });

@@ -48,7 +48,7 @@ export function checkAccess(
   if (problem)
     throw new KvdError(
       'KVD_UNAUTHENTICATED',
-      `a caller of a kvd/log cluster needs the certificate of a replica, but ${problem}`,
+      `administering a kvd/log cluster needs the certificate of a replica, but ${problem}`,
     );
 }
 

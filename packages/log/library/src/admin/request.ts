@@ -6,7 +6,8 @@ import { KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
 const DEFAULT_TIMEOUT_MS = 5_000;
 
 export function pathOf({ url = '' }: IncomingMessage): string {
-  return url.split('?', 1)[0] ?? '';
+  const end = url.indexOf('?');
+  return end < 0 ? url : url.slice(0, end);
 }
 
 /** The header `Kvd-Timeout-Ms`. @throws KvdError KVD_BAD_REQUEST */

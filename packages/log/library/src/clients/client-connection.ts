@@ -7,13 +7,7 @@
  */
 import type { Duplex } from 'node:stream';
 import type { UncertainLogEntry, RemoteClient, SessionRequest } from '@kvd/machine';
-import {
-  CLIENT_FRAME_BYTES_MAX,
-  CLUSTER_VERSION,
-  type ClientHello,
-  KvdError,
-  type Welcome,
-} from '@kvd/protocol';
+import { CLUSTER_VERSION, type ClientHello, KvdError, type Welcome } from '@kvd/protocol';
 import {
   bytesOfCall,
   type ClientRequest,
@@ -31,14 +25,9 @@ import {
   type RequestHandler,
 } from '@kvd/protocol/machine';
 import {
-  asBytes,
-  type CheckedConnection,
+  AcceptedConnection,
   clearTimeout,
-  CLOSE,
-  type CloseCode,
-  closeCodeOf,
-  closeReason,
-  FrameCoalescer,
+  type CloseCause,
   type LivenessCheck,
   performance,
   setTimeout,
@@ -49,12 +38,14 @@ import { type Client, type ClientService, errorForClient } from './client-servic
 import { type EntryCursor, IDLE_PAGE_MS } from './entry-cursor.js';
 
 const MIB = 1024 * 1024;
-const HANDSHAKE_MS = 5_000;
 /** After this long, the client tries again. */
 const QUERY_MS = 5_000;
-const BACKLOG_BYTES = 2 * MIB;
-/** Only asynchronous queries and pages of entries can get this far. */
-const UNREAD_BYTES_MAX = 64 * MIB;
+const LIMITS = {
+  handshakeMs: 5_000,
+  backlogBytes: 2 * MIB,
+  /** Only asynchronous queries and pages of entries can get this far. */
+  unreadBytesMax: 64 * MIB,
+};
 /** A reader that asks for no page for this long is closed. Its next request opens it again. */
 const READER_IDLE_MS = 30_000;
 /** What an entry takes besides its command and its id. */
@@ -75,44 +66,24 @@ interface Reader {
   idleTimer: NodeJS.Timeout | null;
 }
 
-export class ClientConnection implements RemoteClient, RequestHandler {
-  #phase: 'handshake' | 'open' | 'closed' = 'handshake';
+export class ClientConnection extends AcceptedConnection implements RemoteClient, RequestHandler {
   #callsInFrame = 0;
   /** The queries of one read round all run before the first of their results is sent. */
   #unsentResultBytes = 0;
-  readonly #coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.#sendFrame(frame));
-  readonly #liveness: CheckedConnection;
-  readonly #deadline: NodeJS.Timeout;
   readonly #readers = new Map<number, Reader>();
 
   constructor(
     private readonly host: ConnectionHost,
-    private readonly ws: WebSocket,
+    ws: WebSocket,
     socket: Duplex,
     readonly client: Client,
   ) {
-    this.#liveness = host.liveness.add(ws, socket, (reason) => this.terminate(reason));
-    this.#deadline = setTimeout(
-      () => this.end(CLOSE.handshakeTimeout, 'timed out waiting for the hello'),
-      HANDSHAKE_MS,
-    );
-    ws.on('message', (data, isBinary) => this.#onMessage(asBytes(data), isBinary));
-    // For a message that is too large, ws itself closes the connection.
-    ws.on('error', (error) => this.#onClosed(error.message));
-    ws.on('close', () => this.#onClosed(null));
-    this.#sendFrame(encodeLogWelcome(host.welcome));
+    super(ws, socket, { liveness: host.liveness, ...LIMITS });
+    this.sendFrame(encodeLogWelcome(host.welcome));
   }
 
-  get isClosed(): boolean {
-    return this.#phase === 'closed';
-  }
-
-  get unreadBytes(): number {
-    return this.ws.bufferedAmount + this.#coalescer.pendingBytes;
-  }
-
-  get isBacklogged(): boolean {
-    return this.unreadBytes > BACKLOG_BYTES;
+  get owner(): string {
+    return this.client.quota.owner;
   }
 
   check(command: unknown): void {
@@ -120,21 +91,15 @@ export class ClientConnection implements RemoteClient, RequestHandler {
   }
 
   sendWelcome(welcome: Uint8Array): void {
-    if (!this.isClosed) this.#coalescer.push(welcome);
+    this.send(welcome);
   }
 
   onHello({ clusterId }: Omit<ClientHello, 'type'>): void {
-    if (this.#phase !== 'handshake') throw new KvdError('KVD_BAD_FRAME', 'unexpected second hello');
-    const own = this.host.welcome.clusterId;
-    if (clusterId !== '' && own !== '' && clusterId !== own)
-      throw new KvdError('KVD_WRONG_CLUSTER', `this is cluster ${own}, not ${clusterId}`);
-    this.#phase = 'open';
-    clearTimeout(this.#deadline);
+    this.acceptHello(clusterId, this.host.welcome.clusterId);
   }
 
   onRequest(requestId: number, request: ClientRequest): void {
-    if (this.#phase === 'closed') return;
-    if (this.#phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', 'a request before the hello');
+    if (!this.checkOpen('a request')) return;
     const calls = request.type === 'submit' ? Math.max(1, request.calls.length) : 1;
     // Even refusals take time, during which the replica serves nobody else.
     this.#callsInFrame += calls;
@@ -142,23 +107,24 @@ export class ClientConnection implements RemoteClient, RequestHandler {
       throw new KvdError('KVD_BAD_FRAME', 'too many calls in one message');
     if (request.type === 'close-reader') {
       this.#closeReader(request.reader);
-      return this.#send(requestId, { type: 'outcomes', outcomes: [] });
+      return this.#respond(requestId, { type: 'outcomes', outcomes: [] });
     }
     const { quota } = this.client;
     const bytes = calls * CALL_OVERHEAD_BYTES + payloadBytesOf(request);
     try {
       quota.acquire(bytes);
     } catch (error) {
-      return this.#send(requestId, errorResponseOf(errorForClient(error)));
+      return this.#respond(requestId, errorResponseOf(errorForClient(error)));
     }
     const startMs = performance.now();
+    // The callbacks must not refer to the request, which would keep its whole message in memory (B3).
+    const isTimed = request.type === 'submit' || request.type === 'query';
     // The quota is held until the request has ended, so closing the connection frees nothing early.
     const respond = (response: ClientResponse, isLast = true): void => {
-      this.#send(requestId, response);
+      this.#respond(requestId, response);
       if (!isLast) return;
       quota.release(bytes);
-      if (request.type === 'submit' || request.type === 'query')
-        this.host.service.metrics.onAnswered(startMs);
+      if (isTimed) this.host.service.metrics.onAnswered(startMs);
     };
     const fail = (error: unknown): void => respond(errorResponseOf(errorForClient(error)));
     if (request.type === 'query') this.#query(request).then(respond, fail);
@@ -166,17 +132,33 @@ export class ClientConnection implements RemoteClient, RequestHandler {
     else this.#serveSession(request, respond, fail);
   }
 
-  /** Flushes buffered messages, and closes the connection. */
-  end(code: CloseCode, reason: string): void {
-    if (this.isClosed) return;
-    this.#coalescer.flush();
-    this.ws.close(code, closeReason(reason));
-    this.#onClosed(code === CLOSE.stopping ? null : reason);
+  protected onFrame(bytes: Uint8Array): void {
+    this.host.service.countBytes('in', bytes.length);
+    this.#callsInFrame = 0;
+    try {
+      decodeClientRequests(bytes, this);
+    } catch (thrown) {
+      this.refuse(errorForClient(thrown));
+    }
   }
 
-  terminate(reason: string): void {
-    this.ws.terminate();
-    this.#onClosed(reason);
+  protected onRefused(error: KvdError): Uint8Array {
+    this.host.service.metrics.onError(error.code);
+    return encodeClientResponse(0, errorResponseOf(error));
+  }
+
+  protected override sendFrame(frame: Uint8Array): void {
+    this.host.service.countBytes('out', frame.length);
+    super.sendFrame(frame);
+  }
+
+  protected override onResumed(): void {
+    this.host.service.wakeReplica();
+  }
+
+  protected onClosed(cause: CloseCause, reason: string): void {
+    for (const id of this.#readers.keys()) this.#closeReader(id);
+    this.host.onClosed(this, cause === 'left' ? null : reason);
   }
 
   #serveSession(
@@ -221,7 +203,7 @@ export class ClientConnection implements RemoteClient, RequestHandler {
   }
 
   readonly #checkMayRunQuery = (): void => {
-    if (this.isClosed || this.unreadBytes + this.#unsentResultBytes > 4 * BACKLOG_BYTES)
+    if (this.isClosed || this.bufferedBytes + this.#unsentResultBytes > 4 * LIMITS.backlogBytes)
       throw new KvdError('KVD_OVERLOADED', 'too many results on this connection are unread');
   };
 
@@ -264,53 +246,10 @@ export class ClientConnection implements RemoteClient, RequestHandler {
     reader?.cursor.close();
   }
 
-  #onMessage(bytes: Uint8Array, isBinary: boolean): void {
-    if (this.isClosed) return;
-    this.#liveness.onActivity();
-    this.host.service.metrics.bytes.in += bytes.length;
-    this.#callsInFrame = 0;
-    try {
-      if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'unexpected text message');
-      decodeClientRequests(bytes, this);
-    } catch (thrown) {
-      const error = errorForClient(thrown);
-      this.#send(0, errorResponseOf(error));
-      this.end(closeCodeOf(error), error.message);
-    }
-  }
-
-  #send(requestId: number, response: ClientResponse): void {
-    if (this.isClosed) return;
+  #respond(requestId: number, response: ClientResponse): void {
+    if (!this.maySend()) return;
     if (response.type === 'error') this.host.service.metrics.onError(response.code);
-    if (this.unreadBytes > UNREAD_BYTES_MAX)
-      this.terminate(`${this.unreadBytes} bytes of responses are unread`);
-    else this.#coalescer.push(encodeClientResponse(requestId, response));
-  }
-
-  #sendFrame(frame: Uint8Array): void {
-    const { ws } = this;
-    if (ws.readyState !== ws.OPEN) return;
-    this.host.service.metrics.bytes.out += frame.length;
-    ws.send(frame, this.#onSent);
-    if (this.isBacklogged && !ws.isPaused) ws.pause();
-  }
-
-  readonly #onSent = (): void => {
-    if (!this.ws.isPaused || this.isBacklogged) return;
-    this.ws.resume();
-    this.host.service.wakeReplica();
-  };
-
-  #onClosed(problem: string | null): void {
-    if (this.isClosed) return;
-    this.#phase = 'closed';
-    clearTimeout(this.#deadline);
-    this.#liveness.remove();
-    this.#coalescer.clear();
-    for (const id of this.#readers.keys()) this.#closeReader(id);
-    // A paused socket would never receive the other end's close frame.
-    if (this.ws.isPaused) this.ws.resume();
-    this.host.onClosed(this, problem);
+    this.send(encodeClientResponse(requestId, response));
   }
 }
 

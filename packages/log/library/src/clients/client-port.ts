@@ -48,6 +48,8 @@ export interface ClientPortOptions {
   readonly protectedMode: ProtectedMode;
   readonly ownHostNames: ReadonlySet<string>;
   readonly trace: Trace;
+  /** Told the size of the buffers that clients' messages leave behind (BUFFERS.md). */
+  readonly onGarbage: (bytes: number) => void;
   /** Null while the replica is starting or stopping. */
   readonly replica: () => MachineReplica | null;
 }
@@ -72,7 +74,7 @@ export class ClientPort implements ConnectionHost {
 
   constructor(options: ClientPortOptions) {
     this.#options = options;
-    this.service = new ClientService(options.clients, options.replica);
+    this.service = new ClientService(options.clients, options.replica, options.onGarbage);
   }
 
   /** @throws KvdError, for the caller to send */
@@ -97,7 +99,7 @@ export class ClientPort implements ConnectionHost {
     try {
       const result = await respondToClient({ service, client: this.#admit(request, tls), request, response });
       if (result === null) return;
-      service.metrics.bytes.out += Buffer.byteLength(result.body);
+      service.countBytes('out', Buffer.byteLength(result.body));
       sendResponse(request, response, result);
     } catch (thrown) {
       const error = errorForClient(thrown);
@@ -113,9 +115,9 @@ export class ClientPort implements ConnectionHost {
     if (this.#connections.size === 0) return;
     this.refreshWelcome();
     const connections = [...this.#connections];
-    if (connections.reduce((sum, { unreadBytes }) => sum + unreadBytes, 0) <= UNREAD_BYTES_MAX) return;
-    const slowest = connections.reduce((a, b) => (b.unreadBytes > a.unreadBytes ? b : a));
-    slowest.terminate(`${slowest.unreadBytes} bytes of responses are unread`);
+    if (connections.reduce((sum, { bufferedBytes }) => sum + bufferedBytes, 0) <= UNREAD_BYTES_MAX) return;
+    const slowest = connections.reduce((a, b) => (b.bufferedBytes > a.bufferedBytes ? b : a));
+    slowest.terminate(`${slowest.bufferedBytes} bytes of responses are unread`);
   }
 
   /** Called when the leader or the members may have changed, or the replica begins to stop. */
@@ -139,16 +141,18 @@ export class ClientPort implements ConnectionHost {
   }
 
   onClosed(connection: ClientConnection, problem: string | null): void {
-    this.#connections.delete(connection);
-    if (problem !== null && this.#logLimiter.admit('log-client-cut') !== null)
+    const isStopping = !this.#connections.delete(connection);
+    if (problem !== null && !isStopping && this.#logLimiter.admit('log-client-cut') !== null)
       this.#options.trace.event('warn', 'log-client-cut', {
-        caller: connection.client.quota.owner,
+        caller: connection.owner,
         reason: problem,
       });
   }
 
   close(): void {
-    for (const connection of this.#connections) connection.end(CLOSE.stopping, 'stopping');
+    const connections = [...this.#connections];
+    this.#connections.clear();
+    for (const connection of connections) connection.end(CLOSE.stopping, 'stopping');
     this.liveness.close();
     this.#server.close();
   }
@@ -165,7 +169,7 @@ export class ClientPort implements ConnectionHost {
     if (!this.#options.protectedMode.trusts(request))
       throw new KvdError(
         'KVD_UNAUTHENTICATED',
-        "beyond loopback, and through a proxy, this replica requires a client's certificate",
+        "beyond loopback, and through a proxy, this replica requires a client's certificate; a server's must name a member, or a host in tlsPeerNames",
       );
     if (known !== undefined) return known;
     const certificate =

@@ -8,6 +8,9 @@ import { ClientMetrics } from './client-metrics.js';
 import { type CursorOptions, EntryCursor } from './entry-cursor.js';
 import type { Caller, ClientsOptions } from './options.js';
 
+/** A message is read from the socket, joined and decoded, or is kept as a result, encoded and joined. No pool has those buffers. */
+const COPIES_PER_MESSAGE = 3;
+
 /** One connection of a client. */
 export interface Client {
   readonly caller: Caller;
@@ -25,13 +28,19 @@ export class ClientService {
   readonly #options: ClientsOptions;
   readonly #queries: ReadonlyMap<string, (args: unknown, caller: Caller) => unknown>;
   readonly #replica: () => MachineReplica | null;
+  readonly #onGarbage: (bytes: number) => void;
 
   /** `replica` returns null while the replica is starting or stopping. */
-  constructor(options: ClientsOptions, replica: () => MachineReplica | null) {
+  constructor(
+    options: ClientsOptions,
+    replica: () => MachineReplica | null,
+    onGarbage: (bytes: number) => void,
+  ) {
     const { queries = {} } = options;
     this.#options = options;
     this.#queries = new Map(Object.entries(queries).map(([name, query]) => [name, query.bind(queries)]));
     this.#replica = replica;
+    this.#onGarbage = onGarbage;
   }
 
   /** @throws KvdError KVD_UNAVAILABLE */
@@ -43,6 +52,12 @@ export class ClientService {
     return replica;
   }
 
+  /** Called with the size of each message or body. */
+  countBytes(direction: 'in' | 'out', bytes: number): void {
+    this.metrics.bytes[direction] += bytes;
+    this.#onGarbage(COPIES_PER_MESSAGE * bytes);
+  }
+
   /** Called when a client can take further outcomes. */
   wakeReplica(): void {
     this.#replica()?.log.handle.loop.drainAtEndOfTurn();
@@ -51,6 +66,8 @@ export class ClientService {
   /** @throws whatever the application's check throws */
   check(command: unknown, caller: Caller): void {
     const result: unknown = this.#options.check(command, caller);
+    if (result === false)
+      throw new KvdError('KVD_BAD_REQUEST', "the replica's check has refused the command");
     if (!isPromise(result)) return;
     // An unhandled rejection would end the process.
     result.catch(() => undefined);
@@ -70,8 +87,15 @@ export class ClientService {
     beforeRun: () => void = () => undefined,
   ): Promise<QueryOutcome<T>> {
     const query = this.#queries.get(name);
-    if (query === undefined)
-      return failed(new KvdError('KVD_NOT_FOUND', `there is no query named ${JSON.stringify(name)}`));
+    if (query === undefined) {
+      const names = [...this.#queries.keys()].join(', ') || 'none';
+      return failed(
+        new KvdError(
+          'KVD_NOT_FOUND',
+          `there is no query named ${JSON.stringify(name)}; valid names: ${names}`,
+        ),
+      );
+    }
     return this.replica.read(
       ({ index }) => {
         beforeRun();

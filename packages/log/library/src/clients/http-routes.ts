@@ -10,15 +10,23 @@ import {
   errorJsonResponse,
   type HttpResponse,
 } from '@kvd/host';
-import { type UncertainLogEntry, Rejection } from '@kvd/machine';
+import type { UncertainLogEntry } from '@kvd/machine';
 import { KvdError, messageOf, VALUE_BYTES_MAX, writeErrorCodeOf } from '@kvd/protocol';
-import { encodeValue, parseJsonValue, refusalOf, storableCopyOf, valueToJson } from '@kvd/protocol/machine';
+import {
+  parseJsonValue,
+  prepareValue,
+  refusalOf,
+  rejectionFieldsOf,
+  withIdCaveat,
+  valueToJson,
+} from '@kvd/protocol/machine';
 import { performance } from '@kvd/socket';
 import { pathOf, timeoutOf } from '../admin/request.js';
 import { CALL_OVERHEAD_BYTES } from './admission.js';
 import { type Client, type ClientService, errorForClient } from './client-service.js';
 import { type CursorOptions, IDLE_PAGE_MS } from './entry-cursor.js';
 
+const PREFIX = '/v1/log/';
 const COMMANDS_PATH = '/v1/log/commands';
 const QUERIES_PREFIX = '/v1/log/queries/';
 const ENTRIES_PATH = '/v1/log/entries';
@@ -40,28 +48,32 @@ export interface HttpCall {
 }
 
 export function isClientRequest(request: IncomingMessage): boolean {
-  const path = pathOf(request);
-  return path === COMMANDS_PATH || path === ENTRIES_PATH || path.startsWith(QUERIES_PREFIX);
+  return pathOf(request).startsWith(PREFIX);
 }
 
 /** Returns null if it has sent the response itself. @throws KvdError */
 export async function respondToClient(call: HttpCall): Promise<HttpResponse | null> {
   const { request, response, client, service } = call;
   const path = pathOf(request);
+  if (path !== COMMANDS_PATH && path !== ENTRIES_PATH && !path.startsWith(QUERIES_PREFIX))
+    throw new KvdError(
+      'KVD_NOT_FOUND',
+      `there is no such route; use POST ${COMMANDS_PATH}, POST ${QUERIES_PREFIX}NAME or GET ${ENTRIES_PATH}`,
+    );
   const method = path === ENTRIES_PATH ? 'GET' : 'POST';
   if (request.method !== method) {
     response.setHeader('Allow', method);
     throw new KvdError('KVD_METHOD_NOT_ALLOWED', `${path} takes only ${method}`);
   }
   if (path === ENTRIES_PATH) return streamEntries(call);
-  parametersOf(request, []);
+  if (request.url !== path) parametersOf(request, []);
   const timeoutMs = timeoutOf(request);
   const startMs = performance.now();
   const bytes = CALL_OVERHEAD_BYTES + announcedBytesOf(request);
   client.quota.acquire(bytes);
   try {
     const body = await readBody(request);
-    service.metrics.bytes.in += body.length;
+    service.countBytes('in', body.length);
     const json = await (path === COMMANDS_PATH
       ? submit(call, body, timeoutMs)
       : query(call, body, timeoutMs));
@@ -75,21 +87,7 @@ export async function respondToClient(call: HttpCall): Promise<HttpResponse | nu
 /** The error in the form of the store's HTTP API. The fields of a Rejection follow, unless they have the name of one of those. */
 export function errorToHttp(error: KvdError): HttpResponse {
   const { code, message, ...details } = errorFieldsOf(error);
-  // The first attempt of a command gets the machine's own Rejection, whose fields may be anything.
-  const own = error.cause instanceof Rejection ? Object.entries(storableCopyOf(error.cause)) : [];
-  const fields: object = JSON.parse(valueToJson(Object.fromEntries(own)));
-  const {
-    code: rejectionCode,
-    message: _message,
-    name,
-    ...others
-  } = fields as Readonly<Record<string, unknown>>;
-  return errorJsonResponse(code, message, {
-    ...(name !== 'Rejection' && { name }),
-    ...others,
-    rejectionCode,
-    ...details,
-  });
+  return errorJsonResponse(code, message, { ...rejectionFieldsOf(error), ...details });
 }
 
 function errorFieldsOf(error: KvdError) {
@@ -113,15 +111,19 @@ async function submit(
   const command = parseJsonValue(text, 'the body');
   service.metrics.calls.submit += 1;
   // The check sees only what submit() accepts, and cannot change what is submitted.
-  encodeValue(command);
+  prepareValue(command);
   try {
     service.check(JSON.parse(text), client.caller);
   } catch (error) {
     const { code, message } = refusalOf(error);
     throw new KvdError(code, message);
   }
-  const result = await replica.submit(command, { timeoutMs, ...(id !== undefined && { id }) });
-  return `{"result":${valueToJson(result)}}\n`;
+  try {
+    const result = await replica.submit(command, { timeoutMs, ...(id !== undefined && { id }) });
+    return `{"result":${valueToJson(result)}}\n`;
+  } catch (error) {
+    throw id === undefined ? error : withIdCaveat(errorForClient(error));
+  }
 }
 
 async function query(
@@ -131,11 +133,11 @@ async function query(
 ): Promise<string> {
   const name = percentDecoded(pathOf(request).slice(QUERIES_PREFIX.length));
   const args = body.length === 0 ? undefined : parseJsonValue(textOf(body, 'the body'), 'the body');
-  encodeValue(args, 'the argument');
+  prepareValue(args, 'the argument');
   service.metrics.calls.query += 1;
   const outcome = await service.query({ name, args, caller: client.caller, timeoutMs }, (result) => {
     // JSON would silently turn a Map into an empty object.
-    encodeValue(result, 'the result of the query');
+    prepareValue(result, 'the result of the query');
     return valueToJson(result);
   });
   if (outcome.type === 'failed') throw outcome.error;
@@ -151,9 +153,9 @@ async function streamEntries({ service, client, request, response }: HttpCall): 
     for (let waitMs = 0; !response.destroyed; waitMs = IDLE_PAGE_MS) {
       const { items, isLast } = await cursor.take(waitMs);
       if (!response.headersSent) response.writeHead(200, EVENT_STREAM_HEADERS);
-      const text = items.length > 0 ? items.join('') : ': up to date\n\n';
+      const text = items.length > 0 ? items.join('') : ': keep-alive\n\n';
       service.metrics.calls.entries += items.length;
-      service.metrics.bytes.out += Buffer.byteLength(text);
+      service.countBytes('out', Buffer.byteLength(text));
       const hasRoom = response.write(text);
       if (isLast) break;
       if (!hasRoom) await drained(response);
@@ -202,14 +204,17 @@ function indexIn(text: string, name: string, min: number): number {
 
 function parametersOf(request: IncomingMessage, names: readonly string[]): URLSearchParams {
   const parameters = new URLSearchParams((request.url ?? '').slice(pathOf(request).length + 1));
+  const remedy =
+    names.length > 0 ? `valid parameters: ${names.join(', ')}` : 'send the value as JSON in the body';
   for (const name of parameters.keys())
     if (!names.includes(name))
-      throw new KvdError('KVD_BAD_REQUEST', `unknown parameter ${JSON.stringify(name)}`);
+      throw new KvdError('KVD_BAD_REQUEST', `unknown parameter ${JSON.stringify(name)}; ${remedy}`);
   return parameters;
 }
 
 function idempotencyKeyOf({ headers }: IncomingMessage): string | undefined {
   const key = headers['idempotency-key'];
+  if (key === '') throw new KvdError('KVD_BAD_REQUEST', 'Idempotency-Key is empty');
   // Node.js decodes headers as Latin-1, so this recovers the bytes that were sent.
   return key === undefined ? undefined : textOf(Buffer.from(String(key), 'latin1'), 'Idempotency-Key');
 }
@@ -232,7 +237,7 @@ function readBody(request: IncomingMessage): Promise<Buffer> {
       if (length <= VALUE_BYTES_MAX) chunks.push(chunk);
       else if (length - chunk.length <= VALUE_BYTES_MAX) reject(tooLarge());
     });
-    request.on('end', () => resolve(Buffer.concat(chunks)));
+    request.on('end', () => resolve(chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks)));
     request.on('close', () => {
       if (!request.complete) reject(new KvdError('KVD_BAD_REQUEST', 'the body is incomplete'));
     });

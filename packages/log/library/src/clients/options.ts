@@ -12,7 +12,7 @@ export interface Caller {
 export interface ClientsOptions {
   /**
    * Validates a command before it is submitted. It must be synchronous, and refuses by throwing: the client then gets
-   * KVD_BAD_REQUEST with the message, or the code of a KvdError. What it returns is ignored.
+   * KVD_BAD_REQUEST with the message, or the code of a KvdError. Returning false also refuses. Any other value is ignored.
    *
    * A command that makes `apply()` throw stops every replica, so refuse all that `apply()` cannot handle. Leave rules that depend
    * on the state to `apply()`. It gets a copy of the command, and may see one again after a failover.

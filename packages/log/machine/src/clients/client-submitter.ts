@@ -5,10 +5,12 @@
  *
  * Rule C3: an error says "nothing was done" only if this attempt can have had no effect. An outcome says what became of all attempts.
  */
+import { crc32 } from 'node:zlib';
 import type { LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
-import { encodeAs, type ErrorCode, KvdError, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
+import { type ErrorCode, KvdError, type MsgpackWriter, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
 import {
+  bytesOfCall,
   type ClientRequest,
   type ClientResponse,
   decodeUntrustedValue,
@@ -18,12 +20,15 @@ import {
   refusalOf,
 } from '@kvd/protocol/machine';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
-import type { ClientSession, ClientSessions } from '../state/client-sessions.js';
+import { CLIENT_SESSIONS_MAX, type ClientSession, type ClientSessions } from '../state/client-sessions.js';
 import type { MachineState } from '../state/machine-state.js';
 import { type Entry, entryCodec, type Message } from '../wire.js';
 
 /** How long a request may wait for this replica's state, for a peer's result or for its client to read. */
 const ANSWER_MS = 10_000;
+/** More than the fields of an entry, and those of a call, besides ids and commands. */
+const ENTRY_HEADER_BYTES = 256;
+const CALL_HEADER_BYTES = 24;
 
 const failure = (code: ErrorCode, message: string): Uint8Array =>
   new Uint8Array(encodeOutcome({ type: 'failed', code, message }));
@@ -41,6 +46,8 @@ export type SessionRequest = ClientRequest<'open-session' | 'submit' | 'close-se
 
 /** One connection of a client. */
 export interface RemoteClient {
+  /** The caller, as limits count it. */
+  readonly owner: string;
   /** The application's check of a command. It refuses by throwing. */
   check(command: unknown): void;
   /** While it is true, outcomes stay in the session. */
@@ -74,6 +81,8 @@ export interface Batch {
 export interface ClientSubmitterDependencies {
   readonly log: LogHandle;
   readonly state: MachineState;
+  /** Encodes the entries, in the memory of the log's pool. Their requests release them. */
+  readonly writer: MsgpackWriter;
   readonly steadyMs: () => number;
   readonly whyNotReady: () => string;
   /** @throws KvdError if a command cannot have this id now */
@@ -102,7 +111,7 @@ export class ClientSubmitter {
     if (refusal !== null) return respond(errorResponseOf(refusal), true);
     this.deps.log.loop.wake();
     if (request.type === 'submit') this.submit(client, request, respond);
-    else if (request.type === 'open-session') this.open(request.key, respond);
+    else if (request.type === 'open-session') this.open(client, request.key, respond);
     else
       this.propose({ type: 'close-client', key: request.key, number: request.number }, respond, () =>
         respond({ type: 'outcomes', outcomes: [] }, true),
@@ -155,18 +164,42 @@ export class ClientSubmitter {
         'KVD_UNAVAILABLE',
         `this replica is not ready: ${whyNotReady() || 'it is catching up'}`,
       );
-    if (supports(log.cluster.version, 'client-sessions')) return null;
-    return new KvdError(
-      'KVD_LEVEL_TOO_LOW',
-      'a client can submit commands only once every member runs release 0.11.0 or later, and the upgrade is final; nothing was done',
-    );
+    return supports(log.cluster.version, 'client-sessions') ? null : this.versionRefusal;
   }
 
-  private open(key: string, respond: Respond): void {
-    this.propose({ type: 'open-client', key }, respond, () => {
+  /** Unless a member is known to run an older release, the version may be about to rise, so the client waits. */
+  private get versionRefusal(): KvdError {
+    const { cluster, identity, peers } = this.deps.log;
+    const others = cluster.members
+      .map(({ replicaId }) => replicaId)
+      .filter((id) => id !== identity.replicaId);
+    const rule =
+      'clients can submit commands only once all members have been connected with release 0.11.0 or later';
+    for (const id of others) {
+      const version = peers.versionOf(id);
+      if (version !== null && !supports(version, 'client-sessions'))
+        return new KvdError('KVD_LEVEL_TOO_LOW', `${rule}, and replica ${id} runs an older one`);
+    }
+    const absent = others.find((id) => peers.versionOf(id) === null);
+    const obstacle =
+      absent === undefined
+        ? 'the leader has yet to record that'
+        : `replica ${absent} is not connected: start it, or remove it`;
+    return new KvdError('KVD_UNAVAILABLE', `${rule}, and ${obstacle}`);
+  }
+
+  private open({ owner }: RemoteClient, key: string, respond: Respond): void {
+    // The log and its archives need not keep the addresses of clients.
+    this.propose({ type: 'open-client', key, owner: crc32(owner).toString(16) }, respond, (isOpen) => {
       const session = this.deps.state.metadata.clients.withKey(key);
-      if (session !== undefined) respond({ type: 'session', number: session.number }, true);
-      else respond(errorResponseOf(new KvdError('KVD_UNAVAILABLE', 'this replica is catching up')), true);
+      if (session !== undefined) return respond({ type: 'session', number: session.number }, true);
+      const error = isOpen
+        ? new KvdError('KVD_UNAVAILABLE', 'this replica is catching up')
+        : new KvdError(
+            'KVD_OVERLOADED',
+            `the cluster has too many sessions of clients (limit: ${CLIENT_SESSIONS_MAX}): share one client within a process, and close it`,
+          );
+      respond(errorResponseOf(error), true);
     });
   }
 
@@ -238,11 +271,14 @@ export class ClientSubmitter {
   }
 
   private propose(entry: Entry, onError: Respond, onApplied: (hasTakenEffect: boolean) => void): void {
-    const command = encodeAs(entryCodec, entry);
-    const request = { type: 'mutate' as const, timeoutMs: REQUEST_TIMEOUT_MS, command };
-    sendRequest(this.deps.log, request, (response) => {
-      // The log keeps an answered request for some ticks.
-      request.command = new Uint8Array(0);
+    const { log, writer } = this.deps;
+    const commands = 'commands' in entry ? entry.commands : [];
+    writer.begin(
+      commands.reduce((sum, each) => sum + CALL_HEADER_BYTES + bytesOfCall(each), ENTRY_HEADER_BYTES),
+    );
+    entryCodec.write(writer, entry);
+    const request = { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command: writer.finish() } as const;
+    sendRequest(log, request, (response) => {
       if (response.type === 'error') onError(errorResponseOf({ ...response, code: 'KVD_UNAVAILABLE' }), true);
       else onApplied(response.type === 'result' && response.result);
     });

@@ -8,22 +8,29 @@
  * Rule C2: which sessions are open, and which of their calls are applied, follows from the log alone.
  * Why: a replica may lack a result, and tools number the commands without a machine. So the size of results decides only which
  *   results are kept.
+ *
+ * Rule C7: a session that is in use never makes way for another. At the limit, only an idle one does, and otherwise the new one is
+ *   refused, unless its caller holds so few that it may use the reserve (capacity-reserve.ts).
+ * Why: a caller that opens many sessions could otherwise end those of all others, and clients that crash could lock them out.
  */
 import {
   bin,
   type ClusterMs,
+  hasCapacityFor,
   MsgpackReader,
   MsgpackWriter,
   type OneOf,
   PAGE_BYTES_MAX,
   uint,
   Union,
+  UsageByOwner,
 } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX, sessionFields, type SessionName } from '@kvd/protocol/machine';
-import type { ClientGroup } from '../wire.js';
+import { type ClientGroup, ownerCodec } from '../wire.js';
 
-/** A further session ends the one that has been idle for longest. */
 export const CLIENT_SESSIONS_MAX = 10_000;
+/** At the limit, a session that has been idle for longer than this is ended for a new one. */
+const EVICTION_IDLE_MS = 60_000;
 /** Above this, the session with the most bytes loses its results. */
 export const CLIENT_RESULT_BYTES_MAX = 256 * 1024 * 1024;
 /** About what a result takes in memory besides its bytes. */
@@ -34,7 +41,13 @@ const RECORDS = {
   counter: [1, { lastNumber: uint('session number') }],
   session: [
     2,
-    { ...sessionFields, last: uint('sequence'), forgottenThrough: uint('sequence'), usedMs: uint('time') },
+    {
+      ...sessionFields,
+      owner: ownerCodec,
+      last: uint('sequence'),
+      forgottenThrough: uint('sequence'),
+      usedMs: uint('time'),
+    },
   ],
   result: [3, { sequence: uint('sequence'), outcome: bin('outcome', OUTCOME_BYTES_MAX) }],
 } as const;
@@ -55,6 +68,8 @@ export class ClientSession {
   constructor(
     readonly key: string,
     readonly number: number,
+    /** Stands for the caller that has opened it. */
+    readonly owner: string,
     public usedMs: ClusterMs,
   ) {}
 
@@ -81,6 +96,7 @@ export class ClientSessions {
   resultBytes = 0;
   /** The least recently used comes first. */
   private readonly byKey = new Map<string, ClientSession>();
+  private readonly usage = new UsageByOwner();
   private loading: ClientSession | null = null;
 
   constructor(
@@ -106,11 +122,17 @@ export class ClientSessions {
     return name.number <= this.lastNumber && this.get(name) === undefined;
   }
 
-  open(key: string, nowMs: ClusterMs): void {
-    if (this.byKey.has(key)) return;
+  /** Returns false if the session is refused (C7). */
+  open(key: string, owner: string, nowMs: ClusterMs): boolean {
+    if (this.byKey.has(key)) return true;
+    for (const session of this.byKey.values()) {
+      if (this.size < this.sessionsMax || nowMs - session.usedMs <= EVICTION_IDLE_MS) break;
+      this.end(session);
+    }
+    if (!hasCapacityFor(this.usage.get(owner), this.size, this.sessionsMax)) return false;
     this.lastNumber += 1;
-    this.byKey.set(key, new ClientSession(key, this.lastNumber, nowMs));
-    if (this.byKey.size > this.sessionsMax) this.end(this.byKey.values().next().value as ClientSession);
+    this.add(new ClientSession(key, this.lastNumber, owner, nowMs));
+    return true;
   }
 
   close(name: SessionName): void {
@@ -169,8 +191,8 @@ export class ClientSessions {
       recordCodec.write(writer, record);
     };
     write({ type: 'counter', lastNumber: this.lastNumber });
-    for (const { key, number, last, forgottenThrough, usedMs, results } of this.byKey.values()) {
-      write({ type: 'session', key, number, last, forgottenThrough, usedMs });
+    for (const { key, number, owner, last, forgottenThrough, usedMs, results } of this.byKey.values()) {
+      write({ type: 'session', key, number, owner, last, forgottenThrough, usedMs });
       for (const result of results) write({ type: 'result', ...result });
     }
     return [...blocks, writer.finish()];
@@ -182,9 +204,12 @@ export class ClientSessions {
       const record = recordCodec.read(reader);
       if (record.type === 'counter') this.lastNumber = record.lastNumber;
       else if (record.type === 'session') {
-        const { key, number, usedMs, last, forgottenThrough } = record;
-        this.loading = Object.assign(new ClientSession(key, number, usedMs), { last, forgottenThrough });
-        this.byKey.set(key, this.loading);
+        const { key, number, owner, usedMs, last, forgottenThrough } = record;
+        this.loading = Object.assign(new ClientSession(key, number, owner, usedMs), {
+          last,
+          forgottenThrough,
+        });
+        this.add(this.loading);
       } else this.addResult(this.loading as ClientSession, record.sequence, record.outcome);
     }
   }
@@ -202,7 +227,13 @@ export class ClientSessions {
     this.resultBytes += bytes;
   }
 
+  private add(session: ClientSession): void {
+    this.byKey.set(session.key, session);
+    this.usage.add(session.owner, 1);
+  }
+
   private end(session: ClientSession): void {
+    this.usage.add(session.owner, -1);
     session.hasEnded = true;
     this.byKey.delete(session.key);
     this.resultBytes -= session.resultBytes;

@@ -310,9 +310,9 @@ export class SlotApplier {
   /** version-manager.ts has the rule for versions. The first needs no preparation, because no command precedes it. */
   private changeSettings(entry: Exclude<Entry, Group | ClientGroup>, slot: Slot): boolean {
     const { head, ids, gaps, clients } = this.deps.metadata;
-    if (entry.type === 'open-client' || entry.type === 'close-client') {
-      if (entry.type === 'open-client') clients.open(entry.key, head.clusterMs);
-      else clients.close(entry);
+    if (entry.type === 'open-client') return clients.open(entry.key, entry.owner, head.clusterMs);
+    if (entry.type === 'close-client') {
+      clients.close(entry);
       return true;
     }
     if (entry.type === 'skip-indexes') {
@@ -341,6 +341,6 @@ export class SlotApplier {
 
 export function outcomeOfRetry({ id, bytes }: EncodedCommand, earlier: IdRecord): Outcome {
   if (isSameCommand(earlier, bytes)) return decodeOutcome(earlier.outcome);
-  const message = `the id '${id}' was used for a different command, at index ${earlier.index}; nothing was done`;
+  const message = `the id '${id}' was used for a different command, at index ${earlier.index} (the order of fields counts); nothing was done`;
   return { type: 'failed', code: 'KVD_IDEMPOTENCY_CONFLICT', message };
 }

@@ -16,6 +16,7 @@ import {
   SESSION_WINDOW_CALLS,
   type SessionName,
 } from '@kvd/protocol/machine';
+import { CallQueue } from './call-queue.js';
 import { type LogCall, type LogChannel, type LogSenderHost, retryDelayMs } from './log-call.js';
 
 const MIB = 1024 * 1024;
@@ -42,17 +43,19 @@ export interface SentBatch {
 }
 
 export class CommandSender<Link extends LogChannel> {
-  /** The calls that were never sent, and their size. */
-  queuedCalls = 0;
-  queuedBytes = 0;
+  readonly queue = new CallQueue(
+    () => this.numbered,
+    (call) => this.onSettled(call),
+  );
   readonly batches = new Set<SentBatch>();
-  private readonly queued = new Fifo<LogCall>();
   /** The calls that were sent, from the first that has not ended. */
   private readonly numbered = new Fifo<LogCall>();
   private numberedBytes = 0;
   /** Those of them that must be sent again. */
   private unsent = new Fifo<LogCall>();
   private session: SessionName | null = null;
+  /** The session that is being opened, and why that was last refused. A retry has the same key, so that it opens no second one. */
+  private opening: { readonly key: string; refusal: string } | null = null;
   private hasSessionEnded = false;
   private lastSequence = 0;
   /** The link of the batches in flight, and the last call on it. */
@@ -62,7 +65,6 @@ export class CommandSender<Link extends LogChannel> {
   private failures = 0;
   private retryAtMs = 0;
   private acknowledgeAtMs = Number.POSITIVE_INFINITY;
-  private nextDeadlineMs = Number.POSITIVE_INFINITY;
   /** The size of the largest recent result. Until there is one, the worst is assumed. */
   private resultBytes = MIB;
 
@@ -72,7 +74,7 @@ export class CommandSender<Link extends LogChannel> {
   ) {}
 
   get hasCalls(): boolean {
-    return this.queuedCalls > 0 || this.numbered.length > 0;
+    return this.queue.length > 0 || this.numbered.length > 0;
   }
 
   /** True if tick() has nothing to do. */
@@ -86,11 +88,7 @@ export class CommandSender<Link extends LogChannel> {
   }
 
   begin(call: LogCall): void {
-    call.onSettled = this.onSettled;
-    this.queued.push(call);
-    this.queuedCalls += 1;
-    this.queuedBytes += call.size;
-    this.nextDeadlineMs = Math.min(this.nextDeadlineMs, call.deadlineMs);
+    this.queue.push(call);
     this.host.wake();
   }
 
@@ -105,15 +103,7 @@ export class CommandSender<Link extends LogChannel> {
 
   /** Ends the calls whose time is over, and retries. `obstacle` says what calls wait for. */
   tick(nowMs: number, obstacle: () => string): void {
-    if (nowMs >= this.nextDeadlineMs) {
-      this.nextDeadlineMs = Number.POSITIVE_INFINITY;
-      for (const call of [...this.numbered, ...this.queued]) {
-        if (nowMs >= call.deadlineMs)
-          call.giveUp('KVD_UNAVAILABLE', `timed out: ${call.refusal || obstacle()}`);
-        else if (!call.isSettled) this.nextDeadlineMs = Math.min(this.nextDeadlineMs, call.deadlineMs);
-      }
-    }
-    if (this.queued.length > 2 * this.queuedCalls) this.queued.filter(({ isSettled }) => !isSettled);
+    this.queue.expire(nowMs, 'KVD_UNAVAILABLE', () => this.opening?.refusal || obstacle());
     this.pump(nowMs);
     if (nowMs < this.acknowledgeAtMs || this.hasCalls || this.batches.size > 0) return;
     this.acknowledgeAtMs = Number.POSITIVE_INFINITY;
@@ -132,7 +122,7 @@ export class CommandSender<Link extends LogChannel> {
 
   /** Ends all calls, and then the session, without waiting for a response. */
   close(code: ErrorCode, reason: string, nowMs: number): void {
-    this.giveUpAll(code, reason);
+    this.queue.giveUpAll(code, reason);
     this.abandonBatches();
     this.acknowledgeAtMs = Number.POSITIVE_INFINITY;
     const { session } = this;
@@ -141,19 +131,10 @@ export class CommandSender<Link extends LogChannel> {
     if (session !== null) this.host.current?.request({ type: 'close-session', ...session }, ignored, nowMs);
   }
 
-  private giveUpAll(code: ErrorCode, reason: string): void {
-    for (const call of [...this.numbered, ...this.queued]) call.giveUp(code, reason);
-  }
-
-  private readonly onSettled = (call: LogCall): void => {
-    if (call.sequence === 0) {
-      this.queuedCalls -= 1;
-      this.queuedBytes -= call.size;
-      return;
-    }
-    this.numberedBytes -= call.size;
+  private onSettled({ size }: LogCall): void {
+    this.numberedBytes -= size;
     while (this.numbered.peek()?.isSettled === true) this.numbered.shift();
-  };
+  }
 
   /**
    * Rule C5: a call that may have had an effect never moves to another session.
@@ -177,8 +158,7 @@ export class CommandSender<Link extends LogChannel> {
     const bytesMax = Math.min(inFlightBytesMax, IN_FLIGHT_BYTES_MAX);
     const calls: LogCall[] = [];
     for (let bytes = 0; calls.length < BATCH_CALLS_MAX;) {
-      const source = this.unsent.length > 0 ? this.unsent : this.queued;
-      const call = source.peek();
+      const call = this.unsent.peek() ?? this.queue.peek();
       if (call === undefined) break;
       if (!call.isSettled) {
         bytes += bytesOfCall(call);
@@ -190,14 +170,13 @@ export class CommandSender<Link extends LogChannel> {
         }
         calls.push(call);
       }
-      source.shift();
+      if (this.unsent.length > 0) this.unsent.shift();
     }
     return calls;
   }
 
   private assignSequence(call: LogCall): void {
-    this.queuedCalls -= 1;
-    this.queuedBytes -= call.size;
+    this.queue.take();
     this.lastSequence += 1;
     call.sequence = this.lastSequence;
     this.numbered.push(call);
@@ -225,7 +204,8 @@ export class CommandSender<Link extends LogChannel> {
   }
 
   private openSession(link: Link, nowMs: number): void {
-    this.send(link, { type: 'open-session', key: this.options.newSessionKey() }, [], nowMs);
+    this.opening ??= { key: this.options.newSessionKey(), refusal: '' };
+    this.send(link, { type: 'open-session', key: this.opening.key }, [], nowMs);
   }
 
   private send(link: Link, request: ClientRequest, calls: readonly LogCall[], nowMs: number): void {
@@ -238,8 +218,10 @@ export class CommandSender<Link extends LogChannel> {
         this.failures = 0;
         this.host.onProgress(link, atMs);
         if (response.type === 'outcomes') this.onOutcomes(batch, response.outcomes, atMs);
-        else if (response.type === 'session' && request.type === 'open-session')
+        else if (response.type === 'session' && request.type === 'open-session') {
           this.session = { key: request.key, number: response.number };
+          this.opening = null;
+        }
         if (batch.answered < calls.length) return false;
         this.batches.delete(batch);
       }
@@ -268,8 +250,10 @@ export class CommandSender<Link extends LogChannel> {
       if (outcome === 'not-done') call.attemptsInDoubt -= 1;
       call.refusal = message;
     }
+    if (this.opening !== null) this.opening.refusal = message;
+    const isSessionRefused = code === 'KVD_OVERLOADED' && this.opening !== null;
     if (code === 'KVD_SESSION_EXPIRED') this.hasSessionEnded = true;
-    else if (code === 'KVD_LEVEL_TOO_LOW') this.giveUpAll(code, message);
+    else if (code === 'KVD_LEVEL_TOO_LOW' || isSessionRefused) this.queue.giveUpAll(code, message);
     else if (!this.mustGoBack) this.retryAtMs = nowMs + retryDelayMs(this.failures++, this.host.random());
     this.mustGoBack = true;
     this.host.onRefused(link, code);

@@ -2,8 +2,9 @@
  * Sends the queries of a log's client. A query changes nothing, so it may be sent any number of times, and the first outcome
  * counts. It has no I/O, clock or timer.
  */
-import { type ErrorCode, Fifo } from '@kvd/protocol';
+import type { ErrorCode } from '@kvd/protocol';
 import type { ClientResponse } from '@kvd/protocol/machine';
+import { CallQueue } from './call-queue.js';
 import { type LogCall, type LogChannel, type LogSenderHost, retryDelayMs } from './log-call.js';
 
 /** With the commands, that is less than a replica takes from one connection. */
@@ -19,15 +20,14 @@ interface Query<Link> {
 }
 
 export class QuerySender<Link extends LogChannel> {
-  /** The calls that were never sent, and their size. */
-  queuedCalls = 0;
-  queuedBytes = 0;
-  private readonly queued = new Fifo<LogCall>();
+  readonly queue = new CallQueue(
+    () => this.sent.keys(),
+    (call) => this.onSettled(call),
+  );
   private readonly sent = new Map<LogCall, Query<Link>>();
   private sentBytes = 0;
   /** Those that must be sent again. */
   private readonly unsent = new Set<Query<Link>>();
-  private nextDeadlineMs = Number.POSITIVE_INFINITY;
 
   constructor(
     private readonly host: LogSenderHost<Link>,
@@ -35,15 +35,11 @@ export class QuerySender<Link extends LogChannel> {
   ) {}
 
   get hasCalls(): boolean {
-    return this.queuedCalls > 0 || this.sent.size > 0;
+    return this.queue.length > 0 || this.sent.size > 0;
   }
 
   begin(call: LogCall): void {
-    call.onSettled = this.onSettled;
-    this.queued.push(call);
-    this.queuedCalls += 1;
-    this.queuedBytes += call.size;
-    this.nextDeadlineMs = Math.min(this.nextDeadlineMs, call.deadlineMs);
+    this.queue.push(call);
     this.host.wake();
   }
 
@@ -51,11 +47,9 @@ export class QuerySender<Link extends LogChannel> {
     const link = this.host.current;
     if (link?.isReady !== true) return;
     for (const query of this.unsent) if (nowMs >= query.retryAtMs) this.send(link, query, nowMs);
-    for (let call; (call = this.queued.peek()) !== undefined && this.hasRoomFor(call); this.queued.shift()) {
-      if (call.isSettled) continue;
+    for (let call; (call = this.queue.peek()) !== undefined && this.hasRoomFor(call);) {
       const query: Query<Link> = { call, attempts: new Map(), failures: 0, retryAtMs: 0 };
-      this.queuedCalls -= 1;
-      this.queuedBytes -= call.size;
+      this.queue.take();
       this.sent.set(call, query);
       this.sentBytes += call.size;
       this.send(link, query, nowMs);
@@ -64,14 +58,7 @@ export class QuerySender<Link extends LogChannel> {
 
   /** Ends the calls whose time is over, and retries. `obstacle` says what calls wait for. */
   tick(nowMs: number, obstacle: () => string): void {
-    if (nowMs >= this.nextDeadlineMs) {
-      this.nextDeadlineMs = Number.POSITIVE_INFINITY;
-      for (const call of [...this.sent.keys(), ...this.queued]) {
-        if (nowMs >= call.deadlineMs) call.giveUp('KVD_TIMEOUT', `timed out: ${call.refusal || obstacle()}`);
-        else if (!call.isSettled) this.nextDeadlineMs = Math.min(this.nextDeadlineMs, call.deadlineMs);
-      }
-    }
-    if (this.queued.length > 2 * this.queuedCalls) this.queued.filter(({ isSettled }) => !isSettled);
+    this.queue.expire(nowMs, 'KVD_TIMEOUT', obstacle);
     this.pump(nowMs);
   }
 
@@ -85,7 +72,7 @@ export class QuerySender<Link extends LogChannel> {
   }
 
   close(code: ErrorCode, reason: string): void {
-    for (const call of [...this.sent.keys(), ...this.queued]) call.giveUp(code, reason);
+    this.queue.giveUpAll(code, reason);
   }
 
   private hasRoomFor({ size }: LogCall): boolean {
@@ -97,19 +84,14 @@ export class QuerySender<Link extends LogChannel> {
     );
   }
 
-  private readonly onSettled = (call: LogCall): void => {
-    const query = this.sent.get(call);
-    if (query === undefined) {
-      this.queuedCalls -= 1;
-      this.queuedBytes -= call.size;
-      return;
-    }
+  private onSettled(call: LogCall): void {
+    const query = this.sent.get(call) as Query<Link>;
     this.sent.delete(call);
     this.unsent.delete(query);
     this.sentBytes -= call.size;
     for (const abandon of query.attempts.values()) abandon();
-    if (this.queuedCalls > 0) this.host.wake();
-  };
+    if (this.queue.length > 0) this.host.wake();
+  }
 
   private send(link: Link, query: Query<Link>, nowMs: number): void {
     const { call, attempts } = query;

@@ -1,6 +1,12 @@
 /** The client of a `kvd/log` cluster: connectLog(), and the object that it returns. */
-import { checkOptionNames } from '@kvd/protocol';
-import { decodeValue, type EncodedEntry, encodeValue, QUERY_NAME_BYTES_MAX } from '@kvd/protocol/machine';
+import { checkOptionNames, type KvdError } from '@kvd/protocol';
+import {
+  decodeValue,
+  type EncodedEntry,
+  encodeValue,
+  QUERY_NAME_BYTES_MAX,
+  withIdCaveat,
+} from '@kvd/protocol/machine';
 import { requireRealTimers } from '@kvd/socket';
 import {
   badRequest,
@@ -85,7 +91,14 @@ export interface LogClientEntry<Command = unknown> {
   readonly command: Command;
   /** The `id` that was given to `submit()`, if any. */
   readonly id?: string;
-  /** True if `apply()` has thrown a Rejection. It is absent only with the option `unknownOutcomes`. */
+  /** True if `apply()` has thrown a Rejection, and false if it has returned. */
+  readonly rejected: boolean;
+}
+
+/** An entry of a reader that has passed `unknownOutcomes: true`. */
+export interface UncertainLogClientEntry<Command = unknown>
+  extends Omit<LogClientEntry<Command>, 'rejected'> {
+  /** Undefined if the replica cannot know. */
   readonly rejected?: boolean;
 }
 
@@ -140,10 +153,10 @@ export class LogClient<Command = unknown, Result = unknown> {
    * `log.submit()` takes.
    *
    * @throws KvdError KVD_REJECTED: `apply()` threw the Rejection that is its `cause`. KVD_OUTCOME_UNKNOWN: the call timed out,
-   *   or was aborted, after it had been sent. It may have been applied, but will not be after a later call. KVD_RESULT_LOST: it
-   *   was applied, but its result is too large. Nothing was done after KVD_BAD_REQUEST or another code of the replica's `check`,
-   *   KVD_UNAVAILABLE (no leader), KVD_OVERLOADED (too many waiting calls), KVD_TOO_LARGE, KVD_IDEMPOTENCY_CONFLICT, KVD_CLOSED, or
-   *   KVD_LEVEL_TOO_LOW (an upgrade to release 0.11.0 is not final yet).
+   *   or was aborted, after it had been sent. It may have been applied, or may still be, but never after a later call of this client.
+   *   KVD_RESULT_LOST: it was applied, but its result is too large. The call has done nothing after KVD_BAD_REQUEST or another code of the replica's `check`,
+   *   KVD_UNAVAILABLE (no leader), KVD_OVERLOADED (too many waiting calls, or sessions), KVD_TOO_LARGE, KVD_IDEMPOTENCY_CONFLICT, KVD_CLOSED, or
+   *   KVD_LEVEL_TOO_LOW (a member still runs a release before 0.11.0).
    */
   submit(command: Command, options?: LogSubmitOptions): Promise<Result> {
     try {
@@ -177,7 +190,12 @@ export class LogClient<Command = unknown, Result = unknown> {
    *   that can be reached has the next command. KVD_STORAGE and KVD_OUTCOME_UNKNOWN likewise. KVD_UNAVAILABLE: see `timeoutMs`.
    *   KVD_CLOSED: the signal has fired, or the client is closed.
    */
-  async *entries(options: LogEntriesOptions = {}): AsyncGenerator<LogClientEntry<Command>> {
+  entries(
+    options?: LogEntriesOptions & { readonly unknownOutcomes?: false | undefined },
+  ): AsyncGenerator<LogClientEntry<Command>>;
+  /** With `unknownOutcomes`, an entry may lack `rejected`. */
+  entries(options: LogEntriesOptions): AsyncGenerator<UncertainLogClientEntry<Command>>;
+  async *entries(options: LogEntriesOptions = {}): AsyncGenerator<UncertainLogClientEntry<Command>> {
     const driver = this.#driver;
     checkOptionNames('entries()', options, ['from', 'follow', 'unknownOutcomes', 'timeoutMs', 'signal']);
     if (options.from !== undefined && !(Number.isSafeInteger(options.from) && options.from >= 1))
@@ -213,7 +231,7 @@ export class LogClient<Command = unknown, Result = unknown> {
   }
 
   /**
-   * Waits up to a second for the outcomes of commands, and disconnects. Calls that still wait then fail with KVD_CLOSED, or with
+   * Waits up to a second for the outcomes of commands and queries, and disconnects. Calls that still wait then fail with KVD_CLOSED, or with
    * KVD_OUTCOME_UNKNOWN if they may have been applied. It never rejects.
    */
   close(): Promise<void> {
@@ -237,7 +255,9 @@ export class LogClient<Command = unknown, Result = unknown> {
         ? driver.settings.timeoutMs
         : checkTimeout('timeoutMs', options.timeoutMs);
     const { promise, resolve, reject } = Promise.withResolvers<unknown>();
-    const call = new LogCall(id, bytes, driver.now() + timeoutMs, resolve, reject);
+    const onError =
+      sender === 'commands' && id !== '' ? (error: KvdError) => reject(withIdCaveat(error)) : reject;
+    const call = new LogCall(id, bytes, driver.now() + timeoutMs, resolve, onError);
     driver.begin(driver[sender], call, checkSignal(options?.signal));
     return promise as Promise<T>;
   }
@@ -250,13 +270,14 @@ function decodeEntry<Command>({
   command,
   id,
   rejected,
-}: EncodedEntry): LogClientEntry<Command> {
-  const entry: { -readonly [Name in keyof LogClientEntry]: LogClientEntry<Command>[Name] } = {
-    index,
-    timeMs,
-    version,
-    command: decodeValue(command) as Command,
-  };
+}: EncodedEntry): UncertainLogClientEntry<Command> {
+  const entry: { -readonly [Name in keyof UncertainLogClientEntry]: UncertainLogClientEntry<Command>[Name] } =
+    {
+      index,
+      timeMs,
+      version,
+      command: decodeValue(command) as Command,
+    };
   if (id !== '') entry.id = id;
   if (rejected !== null) entry.rejected = rejected;
   return entry;

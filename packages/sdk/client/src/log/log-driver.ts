@@ -18,7 +18,7 @@ import { LogSocket } from './log-socket.js';
 
 /** The interval of the timer that drives timeouts, retries and reconnection. It stops while the client is idle. */
 const SWEEP_MS = 25;
-/** How long close() waits for the outcomes of commands. */
+/** How long close() waits for the outcomes of calls. */
 const CLOSE_GRACE_MS = 1_000;
 const CLOSE_POLL_MS = 5;
 
@@ -126,8 +126,8 @@ export class LogDriver implements LogSenderHost<LogLink> {
   ): void {
     this.checkOpen(signal);
     const { commands, queries, settings } = this;
-    const count = commands.queuedCalls + queries.queuedCalls;
-    const bytes = commands.queuedBytes + queries.queuedBytes;
+    const count = commands.queue.length + queries.queue.length;
+    const bytes = commands.queue.bytes + queries.queue.bytes;
     if (count >= settings.queueMax || (count > 0 && bytes + call.size > settings.queueBytesMax))
       throw new KvdError(
         'KVD_OVERLOADED',
@@ -164,7 +164,8 @@ export class LogDriver implements LogSenderHost<LogLink> {
   private async shutDown(code: ErrorCode, reason: string): Promise<void> {
     this.closed = { code, reason };
     const deadlineMs = this.now() + (code === 'KVD_CLOSED' ? CLOSE_GRACE_MS : 0);
-    while (this.commands.hasCalls && this.now() < deadlineMs) await sleep(CLOSE_POLL_MS);
+    while ((this.commands.hasCalls || this.queries.hasCalls) && this.now() < deadlineMs)
+      await sleep(CLOSE_POLL_MS);
     this.isStopped = true;
     this.commands.close(code, reason, this.now());
     this.queries.close(code, reason);

@@ -136,6 +136,8 @@ async function createCertificates(out: Output, args: Args<typeof createOptions>)
   }
   if (existingFiles !== '') out.hint(`left unchanged: ${existingFiles}`);
   out.hint('Each replica needs ca.pem and its own two files, each client at least ca.pem.');
+  if (clients.length > 0)
+    out.hint('A client presents its own two files with tls: { ca, cert, key }, or --tls-cert and --tls-key.');
   out.hint(`Keep ${files.keyFile(CA)} secret and off those machines: it can issue certificates.`);
   if (authority.isDueForRenewal(lifetime.nowMs))
     out.hint(`The CA expires within two years. kvctl cert renew --dir ${dir} renews it, too.`);

@@ -75,7 +75,9 @@ function parse(json: string, what: string): unknown {
   try {
     return parseJsonValue(json, what);
   } catch (error) {
-    throw error instanceof KvdError ? usage(error.message) : error;
+    throw error instanceof KvdError
+      ? usage(`${error.message}. A string needs two pairs of quotes, as in '"a"'`)
+      : error;
   }
 }
 

@@ -9,6 +9,7 @@
 import { once } from 'node:events';
 import { writeSync } from 'node:fs';
 import { type ErrorCode, JsonText, KvdError } from '@kvd/client';
+import { rejectionFieldsOf } from '@kvd/protocol/machine';
 import { describeError, EXIT, type ExitCode } from '../errors.js';
 import { asTyped } from '../paths.js';
 import { escaped, escapedJson } from './bytes.js';
@@ -79,7 +80,10 @@ export class Output {
     const { code, message: detail } = describeError(error);
     const message = `${prefix}${detail}`;
     const { outcome, operationId: id } = error instanceof KvdError ? error : ({} as Partial<KvdError>);
-    if (this.format === 'json') return this.log(JSON.stringify({ code, message, outcome, operation: id }));
+    if (this.format === 'json') {
+      const fields = error instanceof KvdError && rejectionFieldsOf(error);
+      return this.log(JSON.stringify({ code, message, ...fields, outcome, operation: id }));
+    }
     this.log(code === 'KVCTL_USAGE' ? `kvctl: ${message}` : `kvctl: ${prefix}${code}: ${detail}`);
     if (id !== undefined) this.log(`kvctl: to find out whether it was applied: kvctl outcome ${id}`);
   }

@@ -210,6 +210,7 @@ class Client implements LogSenderHost<Connection> {
 /** Both ends of a connection to one process. Each direction keeps its order. */
 class Connection implements LogChannel, RemoteClient {
   isClosed = false;
+  readonly owner = 'simulator';
   readonly isBacklogged = false;
   private readonly processNumber: number;
   private readonly outstanding = new Map<number, Exchange>();
