@@ -16,6 +16,7 @@ import {
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type * as client from '@kvd/client';
+import type * as dataDirectory from '@kvd/data-directory';
 import { OLDEST_PEER_RELEASE } from '@kvd/store-protocol';
 import { buildSync } from 'esbuild';
 import { root } from './cluster.js';
@@ -77,6 +78,11 @@ function releasedModule(version: Release, ...names: string[]): string {
 /** A release's client. It has today's types, although it lacks what was added since. */
 export function releasedClient(version: Release): Promise<typeof client> {
   return import(releasedModule(version, '@kvd/client'));
+}
+
+/** The code with which a release since 0.7.0 opens the store's data directory, with today's types. */
+export function releasedDataDirectory(version: Release): Promise<typeof dataDirectory> {
+  return import(releasedModule(version, '@kvd/data-directory'));
 }
 
 /** The URL of a release's `kvd/log`, which exists since 0.7.0. */

@@ -18,20 +18,12 @@ export const LOG_CAPABILITIES = {
   'confirmed-history': 10,
   /** `kvd/log` stores the whole Rejection of a command with an id, and not only the beginning of its message. */
   'stored-rejections': 10,
-  /** The write-ahead log has segments, which older releases would not read. They refuse a directory of this version. */
-  'wal-segments': 10,
-
-  // Release 0.9.0
-  /** The write-ahead log seals its segments, and keeps one record for each instead of one for each slot. */
-  'sealed-segments': 11,
 
   // Release 0.10.0
   /** A log keeps its history when a snapshot skips later slots, and records those as a gap. */
   'log-gaps': 12,
   /** A replica of `kvd/log` sends the indexes of old commands to a peer that lacks them. */
   'index-repair': 12,
-  /** A log records that it was closed, so that a start does not need its last segment. */
-  'closed-wal': 12,
   /** `kvd/log` records on disk which commands were rejected. */
   'recorded-outcomes': 12,
   /** A restore or a recovery of `kvd/log` leaves a gap in the indexes. */

@@ -15,7 +15,7 @@
  * The reserve is a ballast file. `withReserveFallback()` deletes it and tries again if the disk is full.
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
-import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol';
+import { initialIdsAndRoles, CLUSTER_VERSION, isBelowMinimum, matchesMembers } from '@kvd/protocol';
 import type { Done, ScrubPosition, StateFlags } from '@kvd/log-core';
 import {
   closeStore,
@@ -28,6 +28,7 @@ import {
   type LoadedLog,
   loadFrom,
   loadLog,
+  asStoreError,
   OrderedLogStore,
   StoreError,
   writeAll,
@@ -40,6 +41,7 @@ import {
   encodeIdentity,
   FORMAT_OF_CLUSTER_VERSION_0,
   FORMATS,
+  requirementOf,
   type Service,
   serviceOf,
 } from './identity-file.js';
@@ -333,7 +335,7 @@ export function checkOwner(
     throw new DirectoryError('older-format', `${problem}: ${remedy}`);
   }
   if (identity.format > formats.latest) {
-    const supportedFormats = `formats ${formats.initial} to ${formats.latest}`;
+    const supportedFormats = `formats ${formats.oldest} to ${formats.latest}`;
     const message = `${disk.name} has format ${identity.format}, but this release supports ${supportedFormats}`;
     throw new DirectoryError('newer-format', message);
   }
@@ -401,17 +403,14 @@ async function formatDirectory<State>(context: OpenContext<State>): Promise<Dire
   const { replicaId } = context.options;
   const incarnation = disk.newIncarnation();
   const witness = isWitness(context);
-  // A new directory starts at cluster version (`level`) 0. recordClusterVersion() raises version and format later.
-  const format = FORMATS[context.storage.service].initial;
   const identity = {
-    format,
+    ...requirementOf(context.storage.service, 0),
     replicaId,
     incarnation,
     clusterId,
     founding: initialCluster,
     mayFound: mayBootstrap,
     witness,
-    level: 0,
   };
   disk.writeText('formatting', '');
   // Remove these files, because they referred to the old log and state.
@@ -467,10 +466,11 @@ async function openVerified<State>(
     checkInitialMembers(context, identity, loadedLog);
     const { replicaId, incarnation } = loadedLog.recovered.identity;
     if (incarnation === identity.incarnation && replicaId === identity.replicaId) {
+      const raised = await raiseToMinimum(context, identity);
       const state = isWitness(context)
         ? null
         : await context.storage.open(context.repairNotices, stateDamage, loadedLog);
-      return { directory: assemble(context, identity, { logStore, loaded: loadedLog }, false), state };
+      return { directory: assemble(context, raised, { logStore, loaded: loadedLog }, false), state };
     }
   } catch (error) {
     await closeStore(logStore);
@@ -478,6 +478,23 @@ async function openVerified<State>(
   }
   await closeStore(logStore);
   return quarantineAndFormat(context, 'log-foreign', 'log/ and identity.json were not formatted together');
+}
+
+/** Makes the releases that cannot read what this one writes refuse the directory. The log must be open, and so locked. */
+async function raiseToMinimum(
+  { disk, storage }: OpenContext,
+  identity: DirectoryIdentity,
+): Promise<DirectoryIdentity> {
+  if (!isBelowMinimum(identity.level)) return identity;
+  const raised = { ...identity, ...requirementOf(storage.service, identity.level) };
+  await withReserveFallback(disk, async () => {
+    try {
+      disk.writeText('identity.json', encodeIdentity(raised));
+    } catch (error) {
+      throw asStoreError(error);
+    }
+  });
+  return raised;
 }
 
 interface OpenedLog {
@@ -492,7 +509,7 @@ function assemble(
   stores: OpenedLog,
   isNew: boolean,
 ): LogDirectory {
-  const { disk, storage, repairNotices } = context;
+  const { disk, repairNotices } = context;
   // The log calls this when it reloads after a failed write.
   const verify = (done: Done<void>): void => {
     disk.verify(['log']).then(
@@ -508,13 +525,11 @@ function assemble(
     storedIdentity = updated;
   };
   /**
-   * Raises the cluster version in the identity file, and returns the recorded version. The log calls this before it
+   * Raises the cluster version in the identity file. The log calls this before it
    * stores anything that needs the new version, so that an older release refuses the directory.
    */
-  const recordClusterVersion = (clusterVersion: number): number => {
-    if (clusterVersion > storedIdentity.level)
-      updateIdentity({ format: FORMATS[storage.service].latest, level: clusterVersion });
-    return storedIdentity.level;
+  const recordClusterVersion = (clusterVersion: number): void => {
+    if (clusterVersion > storedIdentity.level) updateIdentity({ level: clusterVersion });
   };
   const logDependencies = {
     store: stores.logStore,

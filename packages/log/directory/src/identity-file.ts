@@ -18,32 +18,43 @@
  */
 import type { ClusterId, Identity } from '@kvd/paxos';
 import { crc32 } from 'node:zlib';
+import { CLUSTER_VERSION_MIN } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
 
 export const FORMAT_VERSION = 7;
-/**
- * The format of a directory while its cluster version (the number of the feature set that all members support) is 0.
- * Release 0.1.0 can open this format. When the cluster version rises, the format becomes FORMAT_VERSION.
- */
+/** The format in which earlier releases left a directory while its cluster version was 0. Release 0.1.0 has no other. */
 export const FORMAT_OF_CLUSTER_VERSION_0 = 6;
 
 /** What runs on a log: the key-value store, or an application's own state machine. */
 export type Service = 'kvd' | 'kvd/log';
 
 /**
- * The formats of each service, for a new directory and once the cluster version has risen. Those of kvd/log are above
+ * The formats of each service, from the oldest that can be opened to the one that is written. Those of kvd/log are above
  * kvd's, so that releases which do not know kvd/log refuse its directories too.
  */
 export const FORMATS = {
-  kvd: { initial: FORMAT_OF_CLUSTER_VERSION_0, latest: FORMAT_VERSION },
-  'kvd/log': { initial: 1001, latest: 1001 },
+  kvd: { oldest: FORMAT_OF_CLUSTER_VERSION_0, latest: FORMAT_VERSION },
+  'kvd/log': { oldest: 1001, latest: 1001 },
 } as const;
+
+/**
+ * What the identity file must say before this release writes a log of this cluster version.
+ *
+ * Rule: it is at least CLUSTER_VERSION_MIN, also while the cluster is still below that. (L8)
+ * Why safe: the log's files have the formats of that version, and releases that lack them refuse such a directory.
+ */
+export function requirementOf(
+  service: Service,
+  clusterVersion: number,
+): Pick<DirectoryIdentity, 'format' | 'level'> {
+  return { format: FORMATS[service].latest, level: Math.max(clusterVersion, CLUSTER_VERSION_MIN) };
+}
 
 /** kvd/log keeps all its files in this subdirectory of its option `data`. */
 export const LOG_SUBDIRECTORY = 'kvd-log';
 
 export function serviceOf({ format }: DirectoryIdentity): Service {
-  return format >= FORMATS['kvd/log'].initial ? 'kvd/log' : 'kvd';
+  return format >= FORMATS['kvd/log'].oldest ? 'kvd/log' : 'kvd';
 }
 
 export interface DirectoryIdentity extends Identity {

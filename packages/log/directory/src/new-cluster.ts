@@ -29,7 +29,7 @@ import {
   writeAll,
 } from '@kvd/storage';
 import type { DirectoryDisk } from './directory-disk.js';
-import { encodeIdentity, FORMATS, type Service } from './identity-file.js';
+import { encodeIdentity, requirementOf, type Service } from './identity-file.js';
 
 export interface ClusterSettings {
   /** Must be a new cluster id, or members of the old cluster could take part. */
@@ -79,12 +79,8 @@ export async function createLog(
   const verify = (done: Done<void>): void =>
     done(damaged('cannot verify a log that is still being created'), undefined);
   const store = await disk.openLog(true);
-  // writeIdentity() records it, before any release can open the directory.
-  let clusterVersion = 0;
-  const recordClusterVersion = (version: number): number =>
-    (clusterVersion = Math.max(clusterVersion, version));
   const log = new OrderedLogStore(
-    { store, walFiles: disk.walFiles(), ackFile: disk.openAckFile(), verify, recordClusterVersion },
+    { store, walFiles: disk.walFiles(), ackFile: disk.openAckFile(), verify },
     emptyLog(identity),
   );
   try {
@@ -102,10 +98,8 @@ export function writeIdentity(
   identity: Identity,
   configuration: Configuration,
 ): void {
-  const level = clusterVersionOf(configuration);
   const text = encodeIdentity({
-    format: level > 0 ? FORMATS[service].latest : FORMATS[service].initial,
-    level,
+    ...requirementOf(service, clusterVersionOf(configuration)),
     ...identity,
     clusterId: configuration.clusterId,
     founding: configuration.members.map(initialMemberEntry).join(','),

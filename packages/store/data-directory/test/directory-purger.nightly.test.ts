@@ -46,7 +46,7 @@ const write = ({ log }: OpenedDirectory, batch: Persist): Promise<number> =>
 const purge = ({ purger }: OpenedDirectory, erasureId = 1): Promise<void> =>
   call<void>((done) => purger.purge({ erasureId, slot: 0 }, done));
 
-/** A new directory. That of a witness has WAL segments, and any other is at cluster version 7. */
+/** A new directory. Unless it is a witness's, its cluster is at version 7. */
 async function create(t: Test, witness = false): Promise<{ path: string; opened: OpenedDirectory }> {
   const path = join(scratch(t), 'data');
   const opened = await openDirectory(path, { ...REQUEST, witness });

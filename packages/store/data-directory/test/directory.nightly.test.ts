@@ -378,7 +378,7 @@ test('a directory of another replica, with other founding members, or in a newer
   writeFileSync(join(path, 'identity.json'), encodeIdentity({ ...decodeIdentity(before), format: 8 }));
   t.equal((await refused(openDirectory(path, REQUEST))).kind, 'newer-format');
   t.throws(
-    () => decodeIdentity(before.replace('"format":6', '"format":8')),
+    () => decodeIdentity(before.replace('"format":7', '"format":8')),
     /fails its checksum/,
     'a flipped bit',
   );
@@ -390,7 +390,7 @@ test('a directory of another replica, with other founding members, or in a newer
   );
   t.throws(
     () =>
-      decodeIdentity(before.replace('"format":6', '"format":8').replace('"replicaId":1', '"replicaId":3')),
+      decodeIdentity(before.replace('"format":7', '"format":8').replace('"replicaId":1', '"replicaId":3')),
     /fails its checksum/,
     'two flipped bits are not taken for a later version',
   );
@@ -758,6 +758,8 @@ test('a log copied from another data directory is detected', async (t) => {
 
 test('a log is verified by a child process after a failed write, and can be written again', async (t) => {
   const { path } = await used(t);
+  // This replays the WAL.
+  await verifyInChild(path, ['log']);
   const store = await LevelStore.open(join(path, 'log'), levelDbOptions('log'));
   const walFiles = new DiskWalFiles(join(path, 'log'));
   const loaded = await call<LoadedLog | null>((done) => loadLog(store, walFiles, done));
@@ -777,10 +779,10 @@ test('a log is verified by a child process after a failed write, and can be writ
   const write = (slot: number): Promise<number> =>
     call<number>((done) => log.write(persist([entry(slot, 'x')]), done));
   const writeNumber = await write(41);
-  const batch = store.batch.bind(store);
+  const writeFrame = walFiles.write.bind(walFiles);
   const failNext = (): void => {
-    store.batch = (_ops, done) => {
-      store.batch = batch;
+    walFiles.write = (_frame, done) => {
+      walFiles.write = writeFrame;
       store.defer(() => done(new Error('no space left on device'), undefined));
     };
   };

@@ -79,7 +79,7 @@ test('an open disk is locked, and a wiped disk opens as new', async (t) => {
 
 test('a replica loses its vote if its log or ack file is corrupt, but not if its state is lost', async (t) => {
   const damages: Record<string, (disk: MemoryDisk) => void> = {
-    'a sync that lied': (disk) => disk.log?.loseTail(1),
+    'a sync that lied': (disk) => disk.wal?.loseTail(1),
     'a flipped bit': (disk) => disk.log?.corrupt(disk.log.keys()[4] ?? Buffer.of(), 20),
     'no ack file': (disk) => (disk.ackFile = null),
     'no log': (disk) => disk.stores.delete('log'),

@@ -1,5 +1,5 @@
 /**
- * Writes the database of the Paxos log. Each batch is one write of the log, or a checkpoint of its write-ahead log.
+ * Writes the database of the Paxos log. Each batch is a checkpoint of its write-ahead log. Before release 0.8.0, it was one write.
  *
  * Besides one entry per slot that is not sealed, the database stores (log-records.ts):
  * - one record per sealed segment;

@@ -104,7 +104,7 @@ export interface LogUpdate<Entry extends StoredEntry = StoredEntry> extends Omit
   readonly entries: readonly Entry[];
 }
 
-/** What one batch of the database changes. All but the log's own fields require cluster version 11. */
+/** What one batch of the database changes. */
 export interface DatabaseUpdate extends LogUpdate, Partial<Pick<StoredLogHead, 'historyThrough' | 'salts'>> {
   /** Follows the last sealed segment, or replaces the one with the same last slot. */
   readonly sealed?: SealedSegment;
@@ -129,7 +129,7 @@ export interface StoredLogHead {
   readonly lastSlot: Slot;
   /** The number of the oldest commit record that is still stored. */
   readonly oldestCommit: CommitNumber;
-  /** Null until the log uses the WAL. */
+  /** Null until the first write, and in a log of a release before 0.8.0. */
   readonly wal: WalCheckpoint | null;
   /** Paxos no longer needs the slots through this one. The later ones are votes. (L9) */
   readonly historyThrough: Slot;
@@ -151,8 +151,8 @@ export function recordsAfter({
 }
 
 /**
- * The number of the last write that the database has. Before the WAL is used, each write has a commit record of its
- * own.
+ * The number of the last write that the database has. In a log without a checkpoint, each write has a commit record of
+ * its own.
  */
 export function lastWriteOf({
   commitNumber,

@@ -2,8 +2,8 @@
  * The acceptor's durable log: every promise and vote is written here before it is sent (safety rule S1 in PROTOCOL.md;
  * ARCHITECTURE, "The log"). Each write is atomic and synced, and only one is in flight at a time.
  *
- * The log consists of a database (log-database.ts) and a write-ahead log (write-ahead-log.ts). Until all members can read
- * the latter, each write goes to the database. kvd runs both on disk, the simulator in memory.
+ * The log consists of a database (log-database.ts) and a write-ahead log (write-ahead-log.ts). kvd runs both on disk,
+ * the simulator in memory.
  *
  * The log must never acknowledge a write before the sync, never write after an error until it has been reloaded from
  * disk, and never repair a vote by itself. Only a peer's copy replaces a damaged slot, and only one that is chosen.
@@ -17,7 +17,6 @@ import {
   type Slot,
 } from '@kvd/paxos';
 import type { Done, LogHistory, LogStore, ReadSource, ScannedPage } from '@kvd/log-core';
-import { supports } from '@kvd/protocol';
 import { type Coroutine, run } from '../coroutines.js';
 import type { CompactableStore } from '../database/ordered-store.js';
 import { Reclaimer } from '../database/reclaimer.js';
@@ -42,9 +41,8 @@ export interface LogStoreDependencies {
   /**
    * Called before each write, with the highest cluster version among the write's configurations (0 if it has none).
    * Records that version in the data directory's identity file, which an older release checks before it opens the log.
-   * Returns the cluster version that is in the file afterwards.
    */
-  readonly recordClusterVersion?: (clusterVersion: number) => number;
+  readonly recordClusterVersion?: (clusterVersion: number) => void;
   /**
    * Deleted entries may take this much disk space, plus half of the log's size after the last compaction. Default: 64
    * MiB.
@@ -119,10 +117,8 @@ export class OrderedLogStore implements LogStore, LogHistory {
       done(this.failure, 0);
     };
     try {
-      const clusterVersion = this.enableFormats(clusterVersionIn(batch));
-      const { wal } = this;
-      const usesWal = wal.database.head.wal !== null || supports(clusterVersion, 'wal-segments');
-      const writeNumber = wal.lastWrite + 1;
+      this.dependencies.recordClusterVersion?.(clusterVersionIn(batch));
+      const writeNumber = this.wal.lastWrite + 1;
       const onSynced = (error: Error | null): void => {
         if (error !== null) return fail(error);
         try {
@@ -138,8 +134,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
         done(null, writeNumber);
       };
       this.truncationFloor = Math.max(this.truncationFloor, batch.truncatedThrough ?? 0);
-      if (usesWal) wal.write(batch, onSynced);
-      else wal.bypass(batch, onSynced);
+      this.wal.write(batch, onSynced);
     } catch (error) {
       store.defer(() => fail(error));
     }
@@ -178,7 +173,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
     this.reads += 1;
     run(this.dependencies.store, this.scanNow(query, source), (error, page) => {
       // A checkpoint, a sealing or a purge may have moved the entries meanwhile. (L1)
-      if (error === null && page.damaged.length > 0) this.wal.enqueue(this.scanNow(query, source), end);
+      if (error === null && page.damaged.length > 0) this.wal.queue.run(this.scanNow(query, source), end);
       else end(error, page);
     });
   }
@@ -209,17 +204,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
 
   markHistory(throughSlot: Slot): void {
     if (this.whyUnusable !== null) return;
-    // There may have been no write since the start.
-    this.enableFormats(0);
     this.wal.markHistory(Math.min(throughSlot, this.durable.chosenThrough));
-  }
-
-  /** Raises the directory's cluster version to this one, if it is lower, and returns the result. (L8) @throws if the disk fails */
-  private enableFormats(atLeast: number): number {
-    const clusterVersion = this.dependencies.recordClusterVersion?.(atLeast) ?? 0;
-    this.wal.maySeal = supports(clusterVersion, 'sealed-segments');
-    this.wal.mayRecordClose = supports(clusterVersion, 'closed-wal');
-    return clusterVersion;
   }
 
   private get whyUnusable(): Error | null {
@@ -324,7 +309,9 @@ export class OrderedLogStore implements LogStore, LogHistory {
     const open = (): void =>
       store.open(unlessFailed(() => new WalReplay(store, walFiles).run(unlessFailed(load))));
     this.closeStore(
-      unlessFailed(() => ((this.failure ?? this.wal.failure) === null ? open() : verify(unlessFailed(open)))),
+      unlessFailed(() =>
+        (this.failure ?? this.wal.queue.failure) === null ? open() : verify(unlessFailed(open)),
+      ),
     );
   }
 
@@ -332,13 +319,9 @@ export class OrderedLogStore implements LogStore, LogHistory {
   private reclaimSpace(deletedThrough: Slot, count: number): void {
     const range = { gte: entryKey(0), lt: entryKey(deletedThrough + 1) };
     this.deletions += count;
-    const { head, slotCount } = this.wal.database;
+    const { slotCount } = this.wal.database;
     // That is cheap if the records are pointers, and few of them are left.
-    if (
-      this.deletions >= DELETIONS_PER_COMPACTION &&
-      head.wal !== null &&
-      slotCount <= DELETIONS_PER_COMPACTION
-    ) {
+    if (this.deletions >= DELETIONS_PER_COMPACTION && slotCount <= DELETIONS_PER_COMPACTION) {
       this.deletions = 0;
       return this.dependencies.store.compact(range, () => undefined);
     }

@@ -28,7 +28,7 @@ const OPS: Codec<readonly { readonly key: Uint8Array; readonly value: Uint8Array
 /**
  * Rule: the file is removed only when the database has its writes, and no longer marks it as in use. (L8)
  * Why safe: both are one synced batch. A file that survives a power failure after it has nothing left to replay. The
- *   earlier releases accept a log without the file and its record, so a downgrade remains possible.
+ *   earlier releases accept a log without the file and its record, which they meet if this start is refused.
  *
  * Errors: StoreError damaged, in which case nothing was changed; or a disk error. `done` may be called at once.
  */

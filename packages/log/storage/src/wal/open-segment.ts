@@ -42,8 +42,7 @@ export class OpenSegment implements WalPosition {
     return this.offset < this.recycledBytes;
   }
 
-  /** `isPadded` is that of encodeFrame(). */
-  nextWrite(number: WriteNumber, batch: Persist, isPadded: boolean): FrameWrite {
+  nextWrite(number: WriteNumber, batch: Persist): FrameWrite {
     const { segment, salt } = this;
     // Salvage finds the salt of a damaged header in the first frame, so that one is never moved.
     const isAligned =
@@ -51,7 +50,7 @@ export class OpenSegment implements WalPosition {
       this.offset > FIRST_FRAME_OFFSET &&
       valueBytesOf(batch) >= this.limits.directBytesMin;
     const offset = isAligned ? this.blockEnd(this.offset) : this.offset;
-    const { chunks, length, pointers } = encodeFrame(number, batch, { segment, offset }, salt, isPadded);
+    const { chunks, length, pointers } = encodeFrame(number, batch, { segment, offset }, salt);
     const frameEnd = offset + length;
     const end = this.writeEnd(offset, frameEnd);
     // A direct write that makes its file grow is slower than a buffered one.

@@ -59,6 +59,9 @@ export class WalReplay {
   /**
    * Rule: the entries of the last write are copied into the database. (L3)
    * Why: its sync may have failed or been interrupted, so it may be only in the page cache.
+   *
+   * Rule: a log stays in the format of the release that wrote it. Only one of 0.8.0 has frames and no salts. (L8)
+   * Why: verification replays the log before the directory's cluster version is raised, and the start may still be refused.
    */
   private missingWrites(): { readonly update: LogUpdate; readonly checkpoint: WalCheckpoint } | null {
     const stored = readHead(this.store);
@@ -70,7 +73,7 @@ export class WalReplay {
     for (const frame of frames) {
       const { update, end } = frame;
       segments.add(end.segment, update.entries);
-      // Release 0.8.0 cannot read a pointer with that checksum. (L8)
+      // Release 0.8.0 cannot read a pointer with that checksum.
       const pointers =
         stored.head.salts.length > 0
           ? update.entries

@@ -35,7 +35,6 @@ const COUNT_OFFSET = NUMBER_OFFSET + U53_BYTES;
 const CHANGES_LENGTH_OFFSET = COUNT_OFFSET + 4;
 const TABLE_OFFSET = CHANGES_LENGTH_OFFSET + 4;
 const TABLE_ROW_BYTES = 8;
-const PADDING = new Uint8Array(SECTOR_BYTES);
 const EMPTY_BATCH = { type: 'batch', bytes: new Uint8Array(0) } as const;
 
 const CHANGES = record('changes', {
@@ -66,7 +65,6 @@ export function saltOf(segment: SegmentNumber, header: Buffer): Buffer | null {
 export interface EncodedFrame {
   /** The bytes of the frame. Those of its batches are not copied. */
   readonly chunks: readonly Uint8Array[];
-  /** The length of the frame, with its padding. */
   readonly length: number;
   /** Where the write's entries will be. */
   readonly pointers: readonly EntryPointer[];
@@ -87,13 +85,11 @@ export function encodeEntry({ slot, ballot, value, chosen }: SlotEntry): Encoded
   return { head, body, crc, valueCrc };
 }
 
-/** `isPadded` is for a log that releases before 0.9.0 must be able to read. */
 export function encodeFrame(
   number: WriteNumber,
   batch: Persist,
   { segment, offset }: WalPosition,
   salt: Buffer,
-  isPadded = false,
 ): EncodedFrame {
   const changes = encodeAs(CHANGES, {
     promised: batch.promised ?? null,
@@ -115,7 +111,7 @@ export function encodeFrame(
     writeU32(header, crc, row + 4);
     chunks.push(head, body);
     const { slot } = entry;
-    pointers.push({ slot, segment, offset: offset + end, length, crc, valueCrc: isPadded ? 0 : valueCrc });
+    pointers.push({ slot, segment, offset: offset + end, length, crc, valueCrc });
     end += length;
   }
   header.set(salt);
@@ -124,9 +120,7 @@ export function encodeFrame(
   writeU32(header, changes.length, CHANGES_LENGTH_OFFSET);
   header.set(changes, changesOffset);
   writeU32(header, crc32Of(header, NUMBER_OFFSET), CRC_OFFSET);
-  const length = isPadded ? wholeSectors(end) : end;
-  if (length > end) chunks.push(PADDING.subarray(0, length - end));
-  return { chunks, length, pointers };
+  return { chunks, length: end, pointers };
 }
 
 /** A frame whose first part is intact. */

@@ -23,6 +23,7 @@ import {
   randomFrom,
   scratch,
 } from '../../../../store/state/test/helpers.js';
+import { writeWithoutWal } from '../../../../verify/sim/src/bugs/wal-bugs.js';
 import { testSeed } from '../../../../../test/support/random.js';
 
 const KINDS = ['a memory store', 'LevelDB'] as const;
@@ -53,22 +54,34 @@ function memoryRig(): Rig & { readonly content: MemoryContent; readonly side: Me
   content.apply(initialLogOps(IDENTITY));
   const store = new MemoryStore(content);
   const ackFile = new MemoryAckFile(formatAckFile(1));
-  const verify = (done: (error: Error | null, result: void) => void): void =>
-    verifyLogPart(new MemoryStore(content), ackFile, new MemoryWalFiles(), done);
+  const walFiles = new MemoryWalFiles();
+  const verify = (done: Done<void>): void => verifyLogPart(new MemoryStore(content), ackFile, walFiles, done);
   return {
     content,
     store,
     side: ackFile,
-    log: new OrderedLogStore({ store, ackFile, walFiles: new MemoryWalFiles(), verify }, emptyLog(IDENTITY)),
+    log: new OrderedLogStore({ store, ackFile, walFiles, verify }, emptyLog(IDENTITY)),
   };
+}
+
+/** For the tests of the database's records. Each write is a batch of its own, with its entries. */
+function databaseRig(): ReturnType<typeof memoryRig> {
+  const parts = memoryRig();
+  writeWithoutWal(parts.log);
+  return parts;
 }
 
 const write = (log: OrderedLogStore, batch: Persist): Promise<number> =>
   call<number>((done) => log.write(batch, done));
 const reload = (log: OrderedLogStore): Promise<RecoveredLog> =>
   call<RecoveredLog>((done) => log.reload(done));
-const verify = ({ store, side }: Rig): Promise<void> =>
-  call<void>((done) => verifyLogPart(store, side, new MemoryWalFiles(), done));
+/** A replay changes the database, so the log must be reloaded before its next write. */
+async function verify({ log, store, side }: Rig): Promise<void> {
+  // One task may queue the next.
+  for (let step = 0; step < 8; step += 1)
+    await new Promise<void>((resolve) => log.wal.queue.whenIdle(resolve));
+  await call<void>((done) => verifyLogPart(store, side, log.dependencies.walFiles, done));
+}
 const read = (log: OrderedLogStore, from: number, through: number, bytesMax = 1e6): Promise<SlotEntry[]> =>
   call<SlotEntry[]>((done) => log.read(from, through, bytesMax, done));
 const slotsOf = (entries: readonly SlotEntry[]): number[] => entries.map(({ slot }) => slot);
@@ -200,7 +213,7 @@ test('a snapshot far ahead removes all earlier entries', async (t) => {
 });
 
 test('old commit records are removed even when no entries are truncated', async (t) => {
-  const parts = memoryRig();
+  const parts = databaseRig();
   const { log, content } = parts;
   const commits = (): number => content.keys().filter((key) => key[0] === commitKey(1)[0]).length;
   for (let slot = 1; slot <= 500; slot += 1) {
@@ -218,7 +231,7 @@ test('old commit records are removed even when no entries are truncated', async 
 });
 
 test('truncated entries that were resurrected are ignored', async (t) => {
-  const parts = memoryRig();
+  const parts = databaseRig();
   const { log, content } = parts;
   await write(log, persist([entry(1, 'one'), entry(2, 'two')]));
   const old = [entryKey(1), commitKey(1)].map((key) => ({ key, value: content.get(key) ?? null }));
@@ -258,6 +271,7 @@ test('truncated entries are compacted once the log has grown enough', async (t) 
     { store, ackFile, walFiles: new MemoryWalFiles(), verify, deadBytesMax: 100 },
     emptyLog(IDENTITY),
   );
+  writeWithoutWal(log);
   let slot = 0;
   const cutAt = async (size: number): Promise<number> => {
     slot += 1;
@@ -278,10 +292,18 @@ test('truncated entries are compacted once the log has grown enough', async (t) 
   t.equal(store.compacted.length, 2, 'a write that removes nothing compacts nothing');
 });
 
+function failNextFrame({ dependencies: { store, walFiles } }: OrderedLogStore, error: Error): void {
+  const writeFrame = walFiles.write.bind(walFiles);
+  walFiles.write = (_frame, done) => {
+    walFiles.write = writeFrame;
+    store.defer(() => done(error, undefined));
+  };
+}
+
 test('after a write error the log refuses writes until it is reloaded', async (t) => {
-  const { log, content } = memoryRig();
+  const { log } = memoryRig();
   await write(log, persist([entry(1, 'a')]));
-  content.failWrites(new Error('disk on fire'), 'once');
+  failNextFrame(log, new Error('disk on fire'));
   await t.rejects(write(log, persist([entry(2, 'b')])), {
     code: 'KVD_STORAGE',
     kind: 'io',
@@ -298,9 +320,9 @@ test('a reload after a failed write verifies the disk', async (t) => {
   const { log, content } = memoryRig();
   for (let slot = 1; slot <= 5; slot += 1)
     await write(log, persist([entry(slot, 'x')], { chosenThrough: slot }));
-  content.failWrites(new Error('no space left on device'), 'once');
+  failNextFrame(log, new Error('no space left on device'));
   await t.rejects(write(log, persist([entry(6, 'x')])), { name: 'StoreError', kind: 'no-space' });
-  content.corrupt(entryKey(3), 40);
+  content.corrupt(entryKey(1), 20);
   await t.rejects(reload(log), { name: 'StoreError', kind: 'damaged' });
   await t.rejects(
     write(log, persist([entry(6, 'x')])),
@@ -343,7 +365,7 @@ for (const kind of KINDS) {
 }
 
 test('a chosen entry that is damaged or missing is an error, not the end of the log', async (t) => {
-  const { log, content } = memoryRig();
+  const { log, content } = databaseRig();
   await write(
     log,
     persist(
@@ -373,7 +395,7 @@ test('verification detects every kind of data loss', async (t) => {
     'the configurations gone': (content) => content.drop(Buffer.from('c')),
   };
   for (const [name, damage] of Object.entries(damages)) {
-    const parts = memoryRig();
+    const parts = databaseRig();
     for (let slot = 1; slot <= 6; slot += 1) {
       const configurations =
         slot === 1 ? { configurations: [{ slot: 1, configuration: configuration(0) }] } : {};
@@ -386,7 +408,7 @@ test('verification detects every kind of data loss', async (t) => {
 });
 
 test('an entry overwritten by an older version of itself is detected', async (t) => {
-  const parts = memoryRig();
+  const parts = databaseRig();
   await write(parts.log, persist([entry(1, 'old')]));
   const old = parts.content.get(entryKey(1));
   await write(parts.log, persist([entry(1, 'new')]));
@@ -418,7 +440,7 @@ test('the memory store never invokes a callback synchronously', async (t) => {
   t.equal(completed, true);
 });
 
-test('a last write torn at any byte is dropped, and everything acknowledged is kept', async (t) => {
+test('a last batch of the database that is torn at any byte is dropped, and everything acknowledged is kept', async (t) => {
   const path = scratch(t);
   const live = join(path, 'log');
   const options = levelDbOptions('log');
@@ -435,6 +457,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     },
     emptyLog(IDENTITY),
   );
+  writeWithoutWal(log);
   for (let slot = 1; slot <= 3; slot += 1)
     await write(log, persist([entry(slot, `value ${slot}`)], { chosenThrough: slot - 1 }));
   const walName = readdirSync(live).find((name) => name.endsWith('.log')) ?? '';

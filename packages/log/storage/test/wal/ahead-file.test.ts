@@ -3,7 +3,8 @@ import { cpSync, existsSync, readFileSync, rmSync, symlinkSync, truncateSync, wr
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
 import { openDirectory } from '@kvd/data-directory';
-import { bin, encodeAs, list, optional, record, versionOf } from '@kvd/protocol';
+import type { Persist } from '@kvd/paxos';
+import { bin, encodeAs, list, optional, record } from '@kvd/protocol';
 import { openRecovery } from '@kvd/recovery';
 import { addChecksum, addChecksumWithNumber } from '../../src/bytes/record-envelope.js';
 import type { StoreOp } from '../../src/database/ordered-store.js';
@@ -11,7 +12,7 @@ import { formatAckFile } from '../../src/log/ack-file.js';
 import { DiskWalFiles } from '../../src/wal/disk-wal-files.js';
 import { call, scratch } from '../../../../store/state/test/helpers.js';
 import { useSmallCache, verifyInProcess } from '../../../../store/data-directory/test/disk-stubs.js';
-import { CLUSTER, flipBit, initialMembers, REQUEST, start, VOTES, write } from './helpers.js';
+import { CLUSTER, flipBit, initialMembers, REQUEST, start, VOTES } from './helpers.js';
 
 const KEY = Buffer.from('a');
 const OPS = list(
@@ -31,7 +32,8 @@ const setAckFile = (path: string, number: number): void =>
 const template = join(scratch(t), 'data');
 t.before(async () => {
   const opened = await openDirectory(template, REQUEST);
-  await write(opened, initialMembers(opened, versionOf('wal-segments') - 1));
+  const write = (update: Persist) => call<void>((done) => opened.log.wal.database.write(update, null, done));
+  await write(initialMembers(opened));
   const { store } = opened.log.dependencies;
   await call<void>((done) => store.batch([{ key: KEY, value: addChecksum(KEY, 2, Buffer.of()) }], done));
   const sectors: Buffer[] = [];
@@ -45,9 +47,10 @@ t.before(async () => {
       );
     store.defer(() => done(null, undefined));
   };
-  for (const vote of VOTES) await write(opened, vote);
+  for (const vote of VOTES) await write(vote);
   opened.setClusterId(CLUSTER);
   await opened.close();
+  setAckFile(template, number);
   writeFileSync(fileOf(template), Buffer.concat(sectors, 256 * 1024));
 });
 

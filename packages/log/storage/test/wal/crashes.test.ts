@@ -68,10 +68,7 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
     const disk = new MemoryDisk();
     const { runUntil, finish, open, crash } = inAnyOrder(disk, below);
     let opened = await open();
-    // Half of the runs seal their segments.
-    await finish(
-      write(opened, initialMembers(opened, versionOf(seed % 2 === 0 ? 'wal-segments' : 'sealed-segments'))),
-    );
+    await finish(write(opened, initialMembers(opened)));
     const values = ['', 'configuration'];
     const replaced: string[] = [];
     let truncatedThrough = 1;

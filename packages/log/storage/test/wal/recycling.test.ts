@@ -19,7 +19,7 @@ import { SpareSegments } from '../../src/wal/spare-segments.js';
 import { WriteAheadLog } from '../../src/wal/write-ahead-log.js';
 import { contents, inAnyOrder, initialMembers, OPTIONS, read, readAll, REQUEST, write } from './helpers.js';
 
-const idle = ({ log }: OpenedDirectory) => new Promise<void>((resolve) => log.wal.whenIdle(resolve));
+const idle = ({ log }: OpenedDirectory) => new Promise<void>((resolve) => log.wal.queue.whenIdle(resolve));
 const filesOf = ({ log }: OpenedDirectory) => log.dependencies.walFiles;
 
 /** Writes, truncates, purges and loses power. Returns the first promise that was broken, or null. */
@@ -48,7 +48,7 @@ async function findViolation(seed: number, seen = { recycled: 0, crashes: 0 }): 
       }),
       isPurging && call((done) => opened.log.purge(done)),
     ]);
-    const mayCrash = opened.log.wal.spares.numbers.length > 0 && random() < 0.25;
+    const mayCrash = opened.log.wal.segments.spares.numbers.length > 0 && random() < 0.25;
     if (!(await runUntil(work, mayCrash ? below(7) : undefined))) {
       crash();
       seen.crashes += 1;
@@ -163,7 +163,7 @@ test('a purge clears a recycled segment that the write in flight has just left',
   const files = filesOf(opened);
   let value = 'secret'.repeat(300);
   const append = appender(opened, () => value);
-  while (wal.spares.numbers.length === 0) await append();
+  while (wal.segments.spares.numbers.length === 0) await append();
   value = 'small';
   // Small entries fill the segment by their number, long before they reach the end of its old values.
   const hasSecret = () =>
@@ -203,7 +203,8 @@ test('the spares are bounded, and are deleted when the disk is short of space', 
       .list()
       .filter(
         (each) =>
-          !wal.segments.numbers.has(each) && !wal.database.sealed.all.some(({ segment }) => segment === each),
+          !wal.segments.unsealed.numbers.has(each) &&
+          !wal.database.sealed.all.some(({ segment }) => segment === each),
       );
   for (let count = 0; count < 60; count += 1) await append(100);
   await append();

@@ -4,7 +4,6 @@ import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
 import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import { checksumOfValue, type ScannedPage } from '@kvd/log-core';
-import { versionOf } from '@kvd/protocol';
 import { damaged as damage } from '../../src/errors.js';
 import type { SealedSegment } from '../../src/log/log-records.js';
 import { ROW_BYTES } from '../../src/wal/sealed-index.js';
@@ -24,7 +23,8 @@ const textsOf = (from: number, through: number): string[] =>
 
 async function idle({ log }: OpenedDirectory): Promise<void> {
   // One step may queue the next.
-  for (let step = 0; step < 8; step += 1) await new Promise<void>((resolve) => log.wal.whenIdle(resolve));
+  for (let step = 0; step < 8; step += 1)
+    await new Promise<void>((resolve) => log.wal.queue.whenIdle(resolve));
 }
 
 async function fill(opened: OpenedDirectory, from: number, through: number): Promise<void> {
@@ -58,7 +58,7 @@ const flipIn = (path: string, slot: number): void =>
 const template = join(scratch(t), 'data');
 t.before(async () => {
   const opened = await openDirectory(template, REQUEST);
-  await write(opened, initialMembers(opened, versionOf('sealed-segments')));
+  await write(opened, initialMembers(opened));
   await fill(opened, 2, LAST_SLOT);
   opened.log.markHistory(HISTORY_THROUGH);
   await opened.close();
@@ -114,11 +114,11 @@ for (const [name, inflict] of Object.entries(DAMAGES))
   });
 
 /** A closed log whose slots are all history. Returns its path and the file with its last slot. */
-async function closedAt(owner: Test, clusterVersion: number, historyThrough = 5): Promise<[string, string]> {
+async function closedAt(owner: Test, historyThrough = 5): Promise<[string, string]> {
   verifyInProcess(owner);
   const path = join(scratch(owner), 'data');
   const opened = await openDirectory(path, REQUEST);
-  await write(opened, initialMembers(opened, clusterVersion));
+  await write(opened, initialMembers(opened));
   await fill(opened, 2, 5);
   opened.log.markHistory(historyThrough);
   await opened.close();
@@ -126,7 +126,7 @@ async function closedAt(owner: Test, clusterVersion: number, historyThrough = 5)
 }
 
 test('the loss of the last segment costs no vote if the log was closed with only history in it', async (t) => {
-  const [path, file] = await closedAt(t, versionOf('closed-wal'));
+  const [path, file] = await closedAt(t);
   rmSync(file);
   const opened = await openDirectory(path, REQUEST);
   t.same(opened.repairNotices, []);
@@ -143,7 +143,7 @@ test('the loss of the last segment costs no vote if the log was closed with only
 });
 
 test('slots become history after a start, although no write follows', async (t) => {
-  const [path, file] = await closedAt(t, versionOf('closed-wal'), 3);
+  const [path, file] = await closedAt(t, 3);
   const opened = await openDirectory(path, REQUEST);
   opened.log.markHistory(5);
   await idle(opened);
@@ -153,14 +153,10 @@ test('slots become history after a start, although no write follows', async (t) 
   t.equal((await start(path)).setAside, '');
 });
 
-test('a closed log needs its last segment if that has a vote, or the upgrade may be rolled back', async (t) => {
-  for (const [path, file] of [
-    await closedAt(t, versionOf('closed-wal'), 4),
-    await closedAt(t, versionOf('closed-wal') - 1),
-  ]) {
-    rmSync(file);
-    t.match(await start(path), { setAside: /segment \d+ is missing/ });
-  }
+test('a closed log needs its last segment if that has a vote', async (t) => {
+  const [path, file] = await closedAt(t, 4);
+  rmSync(file);
+  t.match(await start(path), { setAside: /segment \d+ is missing/ });
 });
 
 test('a scan says which checksum a copy must have', async (t) => {
@@ -205,28 +201,6 @@ test('a repair stores no truncated slot, and a purge clears a segment that was d
     [undefined, undefined, undefined],
   );
   t.same(await readTexts(opened, 33), textsOf(33, LAST_SLOT));
-  await opened.close();
-});
-
-test('the logs of earlier releases stay as they are until the cluster version rises, and are then sealed', async (t) => {
-  verifyInProcess(t);
-  const opened = await openDirectory(scratch(t), REQUEST);
-  const raise = async (level: number): Promise<void> => {
-    const { configurations = [] } = initialMembers(opened, level);
-    await write(opened, persist([], { configurations }));
-  };
-  await write(opened, initialMembers(opened, versionOf('wal-segments') - 1));
-  await fill(opened, 2, 50);
-  await raise(versionOf('wal-segments'));
-  await fill(opened, 51, LAST_SLOT);
-  opened.log.markHistory(HISTORY_THROUGH);
-  await idle(opened);
-  t.match(opened.log.wal.database, { slotCount: LAST_SLOT, head: { historyThrough: 0, sealedThrough: 0 } });
-  t.same(opened.log.wal.database.head.salts, []);
-  await raise(versionOf('sealed-segments'));
-  await fill(opened, LAST_SLOT + 1, 130);
-  t.ok(opened.log.wal.database.slotCount <= 40);
-  t.same(await readTexts(opened, 2, 130), textsOf(2, 130));
   await opened.close();
 });
 

@@ -13,7 +13,6 @@ import {
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
 import { levelDbOptions, openDirectory, type OpenedDirectory } from '@kvd/data-directory';
-import { versionOf } from '@kvd/protocol';
 import { openRecovery } from '@kvd/recovery';
 import { salvageLog } from '../../src/log/salvage-log.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
@@ -34,12 +33,17 @@ const fileOf = (path: string, segment = 1): string => join(path, 'log', segmentF
 const filesOf = (path: string): DiskWalFiles => new DiskWalFiles(join(path, 'log'));
 const numbersIn = (path: string, segment = 1): number[] | undefined =>
   readFrames(filesOf(path), segment, SECTOR_BYTES)?.map(({ number }) => number);
-const flip = (path: string, sector: number): void => flipBit(fileOf(path), sector * SECTOR_BYTES + 60);
+/** Where the frame of this write begins. */
+const offsetOf = (number: number): number =>
+  readFrames(filesOf(template), 1, SECTOR_BYTES)?.find((frame) => frame.number === number)?.offset as number;
+const flip = (path: string, number: number, sector = 0): void =>
+  flipBit(fileOf(path), offsetOf(number) + sector * SECTOR_BYTES + 60);
 const setAckFile = (path: string, number: number): void =>
   writeFileSync(join(path, 'acknowledged'), formatAckFile(number));
-const idle = ({ log }: OpenedDirectory): Promise<void> => new Promise((resolve) => log.wal.whenIdle(resolve));
+const idle = ({ log }: OpenedDirectory): Promise<void> =>
+  new Promise((resolve) => log.wal.queue.whenIdle(resolve));
 
-/** A closed directory whose database has writes 1 and 2. Only the WAL has writes 3 to 5, from sector 1 on. */
+/** A closed directory whose database has writes 1 and 2. Only the WAL has writes 3 to 5. */
 const template = join(scratch(t), 'data');
 t.before(async () => {
   const opened = await openDirectory(template, REQUEST);
@@ -54,16 +58,10 @@ function used(owner: Test): string {
   return path;
 }
 
-test('no segment is created until the identity file records its cluster version, so a downgrade remains possible', async (t) => {
+test('the first write goes to the database, and the later ones to a segment', async (t) => {
   const path = scratch(t);
   const opened = await openDirectory(path, REQUEST);
-  await write(opened, initialMembers(opened, versionOf('wal-segments') - 1));
   await write(opened, persist([entry(2, 'a')]));
-  t.same(filesOf(path).list(), []);
-  await write(opened, initialMembers(opened));
-  t.match(JSON.parse(readFileSync(join(path, 'identity.json'), 'utf8')), {
-    level: versionOf('wal-segments'),
-  });
   t.same(numbersIn(path), [], 'the write that lists the segment goes to the database');
   const number = await write(opened, persist([entry(3, 'b')]));
   t.same(numbersIn(path), [number]);
@@ -75,16 +73,16 @@ test('startup recovers writes that were only in the WAL, and copies the last, wh
   const path = used(t);
   t.same(numbersIn(path), [3, 4, 5]);
   t.same(await start(path), { slots: [2, 3, 4], setAside: '' });
-  truncateSync(fileOf(path), 3 * SECTOR_BYTES);
+  truncateSync(fileOf(path), offsetOf(5));
   verifyInProcess(t);
   t.same(await start(path), { slots: [2, 3, 4], setAside: '' });
 });
 
 test('a torn last write is dropped if it was not acknowledged, and nothing is appended after it', async (t) => {
   verifyInProcess(t);
-  for (const sector of [3, 4, 5]) {
+  for (const sector of [0, 1, 2]) {
     const path = used(t);
-    flip(path, sector);
+    flip(path, 5, sector);
     setAckFile(path, 4);
     const opened = await openDirectory(path, REQUEST);
     t.same([opened.repairNotices, opened.log.recovered.writeNumber], [[], 4]);
@@ -98,15 +96,11 @@ test('a torn last write is dropped if it was not acknowledged, and nothing is ap
 });
 
 const DAMAGES: readonly (readonly [string, (path: string) => unknown, RegExp])[] = [
-  ['a bit flips in the last write', (path) => flip(path, 4), /write 5 was acknowledged/],
-  [
-    'the segment is cut short',
-    (path) => truncateSync(fileOf(path), 3 * SECTOR_BYTES),
-    /write 5 was acknowledged/,
-  ],
+  ['a bit flips in the last write', (path) => flip(path, 5, 1), /write 5 was acknowledged/],
+  ['the segment is cut short', (path) => truncateSync(fileOf(path), offsetOf(5)), /write 5 was acknowledged/],
   [
     'a bit flips in an earlier write, and the ack file is behind',
-    (path) => [flip(path, 2), setAckFile(path, 1)],
+    (path) => [flip(path, 4), setAckFile(path, 1)],
     /write 4 is missing/,
   ],
   [
@@ -115,13 +109,8 @@ const DAMAGES: readonly (readonly [string, (path: string) => unknown, RegExp])[]
     /segment 1 is missing/,
   ],
   [
-    'a bit flips in the salt, and the ack file is behind',
-    (path) => [flipBit(fileOf(path), 3), setAckFile(path, 1)],
-    /header of WAL segment 1/,
-  ],
-  [
     'a bit flips in an entry before the checkpoint',
-    (path) => start(path).then(() => flip(path, 1)),
+    (path) => start(path).then(() => flip(path, 3)),
     /slot 2 in WAL segment 1 fails/,
   ],
 ];
@@ -138,6 +127,14 @@ for (const [index, [name, inflict, reason]] of DAMAGES.entries()) {
     t.equal(existsSync(fileOf(path)), false);
   });
 }
+
+test('a replay needs no header of a segment, because the checkpoint has its salt', async (t) => {
+  verifyInProcess(t);
+  const path = used(t);
+  flipBit(fileOf(path), 3);
+  setAckFile(path, 1);
+  t.same(await start(path), { slots: [2, 3, 4], setAside: '' });
+});
 
 test('a value that looks like the frame of a later write is not mistaken for one', async (t) => {
   verifyInProcess(t);
@@ -197,11 +194,8 @@ test('recovery reads the WAL, even that of a corrupt log, and leaves it unchange
   };
   t.match(await planOf(used(t)), { logDamage: null, accepted: 3 });
   const damaged = used(t);
-  flip(damaged, 2);
+  flip(damaged, 4);
   t.match(await planOf(damaged), { logDamage: /write 4 is missing/, accepted: 3 }, 'slots 1, 2 and 4');
-  const headless = used(t);
-  flipBit(fileOf(headless), 9);
-  t.match(await planOf(headless), { logDamage: /header/, accepted: 4 });
 });
 
 test('without a log head, salvage does not overwrite a later vote with one from an old segment', async (t) => {

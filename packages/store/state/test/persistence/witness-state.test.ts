@@ -198,14 +198,14 @@ test('a failed write makes nothing durable', async (t) => {
   const { log, state } = opened;
   await accept(opened, 1, 3);
   for (let slot = 1; slot <= 3; slot += 1) state.apply(slot, NOOP);
-  disk.log?.failWrites(new StoreError('no-space', 'full'), 'always');
+  disk.wal?.failWrites(new StoreError('no-space', 'full'), 'always');
   const failing = call<number>((done) => {
     log.write(persist([entry(4, 'x')], { chosenThrough: 4, configurations: [at(4, 0)] }), done);
   });
   await t.rejects(failing, { name: 'StoreError', kind: 'no-space' });
   state.apply(4, change(0));
   t.match(state, { appliedThrough: 4, durableThrough: 3 });
-  disk.log?.heal();
+  disk.wal?.heal();
   await call((done) => log.reload(done));
   await call<void>((done) => state.reload(done));
   t.match(state, { appliedThrough: 3, durableThrough: 3, configurations: [] });

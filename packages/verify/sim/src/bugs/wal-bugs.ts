@@ -16,23 +16,30 @@ import {
   WriteAheadLog,
 } from '@kvd/storage';
 import { type Bug, inClass } from './bug.js';
-import { overrideProperty, PlantError } from './patch.js';
+import { PlantError } from './patch.js';
 
 function orderedLogOf(log: LogStore): OrderedLogStore {
   if (!(log instanceof OrderedLogStore)) throw new PlantError('the log is not an OrderedLogStore');
   return log;
 }
 
-/** Makes the log behave as if the cluster had this cluster version, whatever its data directory records. */
-export function writeAsAtClusterVersion(log: LogStore, clusterVersion: number): void {
+/** Makes a log without segments give each write to its database, as releases before 0.8.0 did. It then has no checkpoints. */
+export function writeWithoutWal(log: LogStore): void {
+  const ordered = orderedLogOf(log);
+  const write = ordered.write.bind(ordered);
   // wrap() is avoided because it counts calls, to prove that a planted bug was reached. This patch is combined with
   // other bugs, and its calls must not count for them.
-  const { dependencies } = orderedLogOf(log);
-  const { recordClusterVersion } = dependencies;
-  overrideProperty(dependencies, 'recordClusterVersion', () => (version) => {
-    recordClusterVersion?.(version);
-    return clusterVersion;
-  });
+  ordered.write = (batch, done) => {
+    // A reload replaces the WAL.
+    const { wal } = ordered;
+    if (wal.database.head.wal === null)
+      wal.write = (update, onSynced) =>
+        wal.database.write(update, null, (error) => {
+          if (error === null) wal.lastWrite += 1;
+          onSynced(error, undefined);
+        });
+    write(batch, done);
+  };
 }
 
 export const WAL_BUGS: readonly Bug[] = [
@@ -76,8 +83,7 @@ export const WAL_BUGS: readonly Bug[] = [
     ...inClass(
       LogDatabase,
       'write',
-      (write) => (update, checkpoint, done) =>
-        write(update, checkpoint, (error) => done(checkpoint === null ? error : null)),
+      (write) => (update, checkpoint, done) => write(update, checkpoint, () => done(null, undefined)),
     ),
   },
 ];

@@ -19,7 +19,7 @@ import { checkSentFrame } from '../checkers/sent-frames.js';
 import { safety } from '../checkers/violation.js';
 import { Dialer } from '../network/dialer.js';
 import type { NetworkNode } from '../network/network-node.js';
-import { writeAsAtClusterVersion } from '../bugs/wal-bugs.js';
+import { writeWithoutWal } from '../bugs/wal-bugs.js';
 import type { OverrideContext } from '../overrides.js';
 import type { CrashTrigger, WritesAtCrash } from '../plan/plan.js';
 import { wallClockMsAt } from '../run/clock.js';
@@ -404,8 +404,8 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     this.dialer.set(options.initialMembers ?? options.seedPeers ?? []);
     observeLog(opened.log, opened.identity, this.storageProcess(), world);
     // A planted bug that few runs expose names a `seed` known to expose it. Such a bug runs with the write-ahead log
-    // (WAL) disabled, as at cluster version 0, so that the seed does not depend on the timing of WAL checkpoints.
-    if ('seed' in overrides) writeAsAtClusterVersion(opened.log, 0);
+    // (WAL) disabled, so that the seed does not depend on the timing of WAL checkpoints.
+    if ('seed' in overrides) writeWithoutWal(opened.log);
     overrides.log?.(opened.log, this.overrideContext());
     return { options, ports: this.createLogPorts(opened, this.createStorageGuard(opened)) };
   }
