@@ -27,7 +27,7 @@ import {
   planRestore,
   type RecoveryTarget,
   refuseDamagedBases,
-  refuseLostEnd,
+  lostEndError,
   type RestorePlan,
 } from './restore-plan.js';
 import { BackupError } from '../errors.js';
@@ -194,6 +194,11 @@ async function restoreToTarget(
       await asPromise<void>((done) => replayed.state.close(done));
       removeScratch();
     };
+    const lostEnd = lostEndError(report, target, replayed.state.revision);
+    if (lostEnd !== null) {
+      await close();
+      throw lostEnd;
+    }
     const newest = {
       slot: maxOf(windows, 'lastSlot'),
       revision: maxOf(windows, 'revision'),
@@ -231,7 +236,9 @@ async function replayToTarget(
     const report = await readStoreArchive(directory);
     refuseDamagedBases(report);
     const plan = planRestore(inRestoreOrder(report.logWindows, report.redactedWindows), target);
-    if (target.revision === undefined && target.slot === undefined) refuseLostEnd(report, plan.window);
+    // If the files do not show their last revision, the error waits for the replay, which does.
+    const lostEnd = lostEndError(report, target, plan.window.revision);
+    if (lostEnd !== null && !plan.window.mayHaveLaterRevisions) throw lostEnd;
     const attemptPath = mkdtempSync(join(scratchPath, 'attempt-'));
     try {
       const replay = async (from: RestorePlan, path: string) => ({

@@ -81,21 +81,24 @@ export function refuseDamagedBases({ windows, damagedFiles }: ArchiveReport): vo
 }
 
 /**
- * The latest point was asked for, so an earlier one is restored only if the operator names it.
- * @throws ArchiveError damaged: the archive has had slots after its last recovery window
+ * Without a target, the latest point was asked for, so an earlier one is restored only if the operator names it.
+ * Returns the error if the archive has had slots after its last recovery window, which ends at `revision`.
  */
-export function refuseLostEnd(
-  { reachedSlot, segments, damagedFiles }: ArchiveReport,
-  last: RecoveryWindow,
-): void {
+export function lostEndError(
+  { reachedSlot, segments, damagedFiles, windows }: ArchiveReport,
+  target: RecoveryTarget,
+  revision: Revision,
+): ArchiveError | null {
+  const last = windows.at(-1);
+  if (target.revision !== undefined || target.slot !== undefined || last === undefined) return null;
   const endSlot = [...segments, ...damagedFiles].reduce(
     (slot, { name }) => Math.max(slot, lastSlotOf(name) ?? 0),
     reachedSlot,
   );
-  if (endSlot <= last.lastSlot) return;
-  throw new ArchiveError(
+  if (endSlot <= last.lastSlot) return null;
+  return new ArchiveError(
     'damaged',
-    `the latest changes cannot be restored: the archiver had reached slot ${endSlot}, but the log is damaged or missing after slot ${last.lastSlot}. kvctl archive check lists the files. To do without those changes, specify --revision ${last.revision}, which is the state of ${timeText(last.completeMs)}`,
+    `the latest changes cannot be restored: the archiver had reached slot ${endSlot}, but the log is damaged or missing after slot ${last.lastSlot}. Run kvctl archive check for details. To do without those changes, specify --revision ${revision}, which is the state of ${timeText(last.completeMs)}`,
   );
 }
 

@@ -277,7 +277,7 @@ test('a dangling symbolic link is reported as a damaged file, and the rest of th
       damagedFiles,
       links.map((name) => ({ name, reason: /symbolic link to a missing file/ })),
     );
-  const revision = (await readStoreArchive(folder)).windows.at(-1)?.revision;
+  const { revision } = followed.state;
   const message = new RegExp(`specify --revision ${revision},`);
   await t.rejects(restoreFromArchive(folder.path, {}), { kind: 'damaged', message });
   const restored = await restoreFromArchive(folder.path, { revision });
