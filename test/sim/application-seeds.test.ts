@@ -90,6 +90,14 @@ test('a wiped replica that is asked for a snapshot still replays no dropped vers
   t.equal((await runApplication(upgrading(IN_MEMORY), 9950638)).violation, null);
 });
 
+test('a readmitted replica that restarts with a new version outlives the disk of its only peer', async (t) => {
+  t.equal((await runApplication(upgrading(HOLDING), 4294967394)).violation, null);
+});
+
+test('storage whose initial snapshot is damaged is not migrated again', async (t) => {
+  t.equal((await runApplication(upgrading(HOLDING_STORED), 4294967398)).violation, null);
+});
+
 test('one corrupt state and two lost disks during an upgrade leave five voters without a majority', async (t) => {
   t.equal((await runApplication(upgrading(HOLDING), 4302678623)).violation, null);
 });

@@ -154,13 +154,7 @@ export class MachineService implements MachineMode {
   }
 
   onTick(): void {
-    const { cluster, identity, leadership } = this.deps.log;
-    this.deps.state.guard.isMemberWithoutLeader ||=
-      leadership.leader === 0 &&
-      cluster.members.some(
-        ({ replicaId, incarnation }) =>
-          replicaId === identity.replicaId && incarnation === identity.incarnation,
-      );
+    this.deps.state.guard.onMembers(this.deps.log.cluster.members);
     const nowMs = this.deps.ports.steadyMs();
     this.agreement.tick();
     this.flushJournal();

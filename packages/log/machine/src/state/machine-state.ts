@@ -81,7 +81,7 @@ export class MachineState implements StateMachine, StateParts {
     this.schedule = new SnapshotSchedule(options.snapshotSlots, ports, () => this.rank);
     this.journal = new ApplyJournal(ports.files);
     this.outcomes = new OutcomeLedger(this.journal, this.driver.hasOwnStorage);
-    const { accepted, chosenThrough } = ports.log.recovered;
+    const { accepted, chosenThrough, configurations, identity } = ports.log.recovered;
     this.lastRecoveredSlot = accepted.reduce((last, { slot }) => Math.max(last, slot), chosenThrough);
     this.commands = new CommandIndex(ports.files, this.outcomes, {
       onRepaired: (reason) => {
@@ -90,11 +90,8 @@ export class MachineState implements StateMachine, StateParts {
       },
       onDamaged: (reason) => ports.trace.event('warn', 'file-damaged', { reason }),
     });
-    this.guard = new ReplayGuard(
-      ports.log.recovered.identity,
-      this.driver.version,
-      this.driver.oldestVersion,
-    );
+    this.guard = new ReplayGuard(identity, this.driver);
+    this.guard.onMembers(configurations.at(-1)?.configuration.members ?? []);
     this.sessionIdleMs = options.sessionIdleMs ?? SESSION_IDLE_MS;
     this.queue = new SnapshotQueue(onFailure);
     this.snapshots = new SnapshotStore(ports, this.queue, this.schedule);

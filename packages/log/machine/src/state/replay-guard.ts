@@ -8,8 +8,14 @@
  * Why safe: a version ends only when every member has a snapshot of all its commands (version-manager.ts). So the commands
  *   that follow 1 and 2 are of the version in effect, whose rules the program still has. Those that follow a read index
  *   were chosen after this program had started, when their version had not ended.
+ *
+ * Exception: a member also continues from a snapshot that it stored before its admission, if `oldestVersion` covers that.
+ * Why safe: the program declares the rules of every command that can follow. The rule is stricter only so that no replica
+ *   is admitted while it depends on old rules, and this one has been admitted already.
+ * Why needed: the cluster counts on a member's disk from its admission on, so no peer may have a state any more.
  */
 import { type ConfigurationAt, type Identity, memberOf, type Slot, type Value } from '@kvd/paxos';
+import type { MachineDriver } from './machine-driver.js';
 import type { Head } from './metadata.js';
 
 export type ReplayBase = 'snapshot' | 'nothing' | 'damaged-snapshot' | 'snapshot-before-joining';
@@ -20,13 +26,12 @@ export class ReplayGuard {
   readIndex: Slot | 'unneeded' | 'wanted' | 'requested' = 'unneeded';
   /** Is known once the first slot has been applied. */
   isInitialMember = false;
-  /** True once the log has listed this replica as a member while there was no leader. No peer may have a state then. */
-  isMemberWithoutLeader = false;
+  /** True if the log, which may be ahead of the state, lists this replica. */
+  private isMember = false;
 
   constructor(
     private readonly identity: Identity,
-    private readonly programVersion: number,
-    private readonly oldestVersion = programVersion,
+    private readonly program: Pick<MachineDriver, 'version' | 'oldestVersion'>,
   ) {}
 
   get isBaseSafe(): boolean {
@@ -43,24 +48,20 @@ export class ReplayGuard {
       this.isInitialMember = memberOf(value.configuration, this.identity) !== undefined;
   }
 
-  /**
-   * As a last resort, a member continues from the snapshot that it stored before it joined, if its program declares the rules.
-   * That is safe because no version ends without it from the slot of its admission on, and any snapshot before that slot
-   * counts as unsafe again at the next start.
-   */
+  /** Called with the log's latest members. */
+  onMembers(members: readonly Identity[]): void {
+    const { replicaId, incarnation } = this.identity;
+    this.isMember = members.some((each) => each.replicaId === replicaId && each.incarnation === incarnation);
+  }
+
   mayApply(version: number): boolean {
-    if (
-      this.base === 'snapshot-before-joining' &&
-      this.isMemberWithoutLeader &&
-      version >= this.oldestVersion
-    )
-      return true;
-    return this.isBaseSafe || version === 0 || version >= this.programVersion;
+    if (this.isBaseSafe || version === 0 || version >= this.program.version) return true;
+    return this.base === 'snapshot-before-joining' && this.isMember && version >= this.program.oldestVersion;
   }
 
   /** Judges a peer's snapshot by its head alone. The peer may be a removed member, or an old copy of one. */
   mayInstall({ version, slot }: Head): boolean {
-    if (this.isBaseSafe || version >= this.programVersion) return true;
+    if (this.isBaseSafe || version >= this.program.version) return true;
     if (this.readIndex === 'unneeded') this.readIndex = 'wanted';
     return typeof this.readIndex === 'number' && slot >= this.readIndex;
   }
