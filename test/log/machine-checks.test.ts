@@ -1,6 +1,6 @@
 /** Slips in a machine that would silently change acknowledged data, and the starts at which its state is in doubt. */
 import { once } from 'node:events';
-import { rmSync } from 'node:fs';
+import { rmSync, truncateSync } from 'node:fs';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { type ApplyContext, type Log, replayLog, type StatePosition } from '@kvd/log-library';
@@ -71,6 +71,30 @@ for (const [when, deposit] of Object.entries({ 'after a command': 5, 'of a new c
     const later = new Migrating(storage);
     await open(later);
     t.match(later, { restores: 0, state: { total: 100 * deposit + 2 } }, 'a later command ends the doubt');
+  });
+
+for (const size of [1, 3])
+  test(`a damaged initial snapshot never lets a migration run twice, in a cluster of ${size}`, async (t) => {
+    const { open, dataOf } = await logCluster(t, size);
+    const storage = emptyStorage();
+    const ids = [1, 2, 3].slice(0, size);
+    const [log] = await Promise.all(
+      ids.map((id) => open(new Migrating(id === 1 ? storage : emptyStorage()), id)),
+    );
+    await log?.read(() => undefined, PATIENT);
+    await until(() => storage.state.total === 1);
+    await log?.close();
+    const file = path.join(dataOf(1), 'kvd-log/snapshots/initial-snapshot');
+    truncateSync(file, 10);
+    if (size > 1) return void t.equal(await (await open(new Migrating(storage))).submit(1, PATIENT), 2);
+    for (let start = 0; start < 2; start++)
+      await t.rejects(open(new Migrating(storage)), {
+        code: 'KVD_STORAGE',
+        message: /initial-snapshot is damaged.* nothing was changed.* delete that file/,
+      });
+    t.equal(storage.state.total, 1);
+    rmSync(file);
+    t.equal(await (await open(new Migrating(emptyStorage()))).submit(1, PATIENT), 2, 'the remedy works');
   });
 
 test('a durableIndex() that does not advance gets no command twice, and causes a warning', async (t) => {

@@ -1,14 +1,20 @@
 /** Decides whether a replica may go on with what it has recovered from its disk, and says what to do if it may not. */
 import type { LogHandle } from '@kvd/log-core';
 import { KvdError } from '@kvd/protocol';
+import { INITIAL_SNAPSHOT } from './state/initial-snapshot.js';
 import { MachineError } from './state/machine-driver.js';
 import type { MachineState } from './state/machine-state.js';
 
 /** Called after the replay. @throws KvdError */
-export function checkRecovered(log: LogHandle, { driver, index }: MachineState): void {
+export function checkRecovered(log: LogHandle, { driver, index, initial }: MachineState): void {
   const mayHavePeer = mayHavePeerWithState(log);
   if (log.serving.isStateBehindLog) {
     if (mayHavePeer) return;
+    if (initial.isOnlyDamage)
+      throw new KvdError(
+        'KVD_STORAGE',
+        `the file kvd-log/snapshots/${INITIAL_SNAPSHOT} is damaged, the machine's storage must be rebuilt from it, and there is no other member; nothing was changed. The log has all commands: put the machine's storage into the state with which this cluster began, which is usually empty, and delete that file. Or restore a backup with restoreLog()`,
+      );
     const { whyReplayWaits } = log.serving;
     if (whyReplayWaits !== '') throw new KvdError('KVD_STORAGE', `nothing was changed: ${whyReplayWaits}`);
     throw new KvdError(

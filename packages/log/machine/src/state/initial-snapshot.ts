@@ -3,7 +3,8 @@
  *
  * - A machine in memory is restored from it at every start. A program that opens its log again may still have the state of
  *   the last time in its variables, and a replay on top of that would apply every command twice.
- * - A machine with storage of its own is restored from it if its index is in doubt.
+ * - A machine with storage of its own is restored from it if its index is in doubt. If the file is damaged then, that machine
+ *   waits for a peer's snapshot.
  * - Only an initial member captures it. Any other replica gets it from a peer (initial-snapshot-transfer.ts), because its
  *   own machine may begin with another state.
  *
@@ -33,6 +34,8 @@ export class InitialSnapshot {
   isWriting = false;
   /** True once it is clear that no peer has the file, so that only a regular snapshot can help. */
   isUnavailable = false;
+  /** True if the file is damaged, and without it, the log could rebuild a machine whose storage is in its initial state. */
+  isOnlyDamage = false;
   /** True while the machine is in its own initial state, of which there is no snapshot. */
   private isWanted = false;
   private sharesInitialState = false;
@@ -61,9 +64,11 @@ export class InitialSnapshot {
     const needsRestore = !driver.hasOwnStorage || (isInDoubt && mayRebuild);
     if (names.includes(INITIAL_SNAPSHOT) && (!needsRestore || (await this.restoreFile(INITIAL_SNAPSHOT))))
       return;
-    // The damaged file was written after the migration, which must not run on this storage again. A peer's snapshot replaces it.
-    if (names.includes(INITIAL_SNAPSHOT) && driver.hasOwnStorage && driver.mayMigrateFirstState)
-      return driver.discard();
+    // The storage may have been migrated or have commands, and nothing here can undo that. Only a peer's snapshot can.
+    if (names.includes(INITIAL_SNAPSHOT) && driver.hasOwnStorage) {
+      this.isOnlyDamage = driver.index === 0 && this.parts.guard.base === 'nothing';
+      return driver.distrust();
+    }
     driver.requireUnused();
     this.isWanted = true;
     if (!driver.hasOwnStorage) return;

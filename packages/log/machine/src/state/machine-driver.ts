@@ -271,9 +271,14 @@ export class MachineDriver {
     }
   }
 
-  /** From now on, also after a crash, the machine is not used until it has been restored. */
-  async discard(): Promise<void> {
+  /** This process does not use the machine until it has been restored. */
+  distrust(): void {
     this.index = UNKNOWN_INDEX;
+  }
+
+  /** Like distrust(), but it also holds after a crash. */
+  async discard(): Promise<void> {
+    this.distrust();
     if (this.hasOwnStorage) await (await this.files.createDraft()).commit(RESTORING);
   }
 

@@ -125,7 +125,8 @@ export class SnapshotLoader {
 
   /** A machine without a command may not have the cluster's initial state, so even a snapshot of index 0 replaces it. */
   private async replaceUnusedMachine(): Promise<void> {
-    if (this.parts.driver.index === 0) await this.parts.driver.discard();
+    const { driver } = this.parts;
+    if (driver.index === 0 || driver.isRestoring) await driver.discard();
   }
 
   /** After a divergence, the snapshot replaces the machine whatever its index. If the log differed too, it ends the command index. */
