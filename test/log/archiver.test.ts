@@ -8,6 +8,7 @@ import { Archiver } from '../backup/support/archiver.js';
 import { until } from '../support/kvd-process.js';
 import { call, kvctl } from './support/admin.js';
 import { collect, filesOf } from './support/closed-logs.js';
+import { Counter, logCluster } from './support/counter-logs.js';
 import { Counters, freeAddress, PATIENT } from './support/counters.js';
 
 /** A log that is truncated after a few slots. */
@@ -68,29 +69,35 @@ test('a log is archived, with the status, the check and the metrics of the store
   t.match(await archiver.kvctl('check'), { code: 1, stdout: name });
 });
 
-test('commands are archived while a voter is down, and their outcomes follow once it has agreed', async (t) => {
-  const logs = new Counters(t);
-  const [one, two] = [await freeAddress(), await freeAddress()];
-  const peers = `1=${one},2=${two},3=${await freeAddress()}/witness`;
-  const open = (id: number) => logs.open(String(id), { id, peers, admin: true });
-  const [first, second] = await Promise.all([open(1), open(2), open(3)]);
-  await submitInTurn(first, 1);
-  const archiver = new Archiver(t, [one]);
-  archiver.start();
-  await archiver.until(1);
-  await first.transferLeadership(1, PATIENT);
-  await second.close();
-  await archiver.until(await submitInTurn(first, 2));
-  const read = () => collect(storedEntries({ archive: archiver.directory, from: 2 }));
-  await t.rejects(read(), { code: 'KVD_OUTCOME_UNKNOWN', index: 2 });
-  await open(2);
-  await until(async () => {
+for (const restartsSource of [false, true])
+  test(`outcomes reach the archive of an idle log once a voter is back${restartsSource ? ', although its source has restarted' : ''}`, async (t) => {
+    const [one, two] = [await freeAddress(), await freeAddress()];
+    const peers = `1=${one},2=${two},3=${await freeAddress()}/witness`;
+    const cluster = await logCluster(t, 1, { peers, admin: true });
+    const open = (id: number) => cluster.open(new Counter(), id);
+    const [first, second] = await Promise.all([open(1), open(2), open(3)]);
+    await submitInTurn(first, 1);
+    const archiver = new Archiver(t, [one]);
+    archiver.start();
+    await archiver.until(1);
+    await first.transferLeadership(1, PATIENT);
+    await second.close();
+    await t.rejects(first.submit(-1, PATIENT), { code: 'KVD_REJECTED' });
     await archiver.until(await submitInTurn(first, 1));
-    return (await read().catch(() => [])).length > 0;
-  }, 'the outcomes');
-  t.match(await read(), [{ rejected: false }, { rejected: false }]);
-  t.equal(await archiver.end('SIGTERM'), 0);
-});
+    const read = () => collect(storedEntries({ archive: archiver.directory, from: 2 }));
+    await t.rejects(read(), { code: 'KVD_OUTCOME_UNKNOWN', index: 2 });
+    if (restartsSource) {
+      await first.close();
+      await open(1);
+    }
+    await open(2);
+    await until(async () => (await read().catch(() => [])).length > 0, 'the outcomes');
+    t.strictSame(
+      (await read()).map(({ rejected }) => rejected),
+      [true, false],
+    );
+    t.equal(await archiver.end('SIGTERM'), 0);
+  });
 
 test('the archiver ends if the log does not let it in', async (t) => {
   const logs = new Counters(t);

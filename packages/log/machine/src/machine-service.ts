@@ -92,7 +92,7 @@ export class MachineService implements MachineMode {
     this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
     this.indexRepairer = new IndexRepairer(log, state, deps.onUnrepairedIndex);
     this.agreement = new OutcomeAgreement(log, state);
-    this.archive = new ArchiveRecords(state, this.agreement);
+    this.archive = new ArchiveRecords(log, state, this.agreement);
     this.entries = new EntryReader(log, state, this.indexRepairer, this.agreement, this.reader);
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.scrubber = new FileScrubber(state);
@@ -166,6 +166,7 @@ export class MachineService implements MachineMode {
     this.finder.tick(nowMs);
     this.indexRepairer.tick();
     this.entries.tick(nowMs);
+    this.archive.tick();
     this.proposeIdRetention();
     this.requestReadIndex();
     this.initialTransfer.tick();

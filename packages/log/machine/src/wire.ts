@@ -85,6 +85,8 @@ const ENTRIES = {
   'set-id-retention': [5, { retentionMs: uint('retention') }],
   /** A restore or a recovery writes it, alone in its slot (index-gaps.ts). Requires the capability `index-gaps`. */
   'skip-indexes': [6, { nextIndex: uint('index') }],
+  /** Outcomes that an archive has missed (archive-records.ts). It changes no state. Requires the capability `agreed-outcomes`. */
+  'late-outcomes': [7, { outcomes: runsCodec }],
   /** The sessions of remote clients (client-sessions.ts). They require the capability `client-sessions`. */
   'open-client': [16, { key: sessionFields.key, owner: ownerCodec }],
   'client-group': [

@@ -1,4 +1,5 @@
 /** What the tools read: the chosen slots of one history, and states from which they can be applied. A closed replica is such a source, and so is an archive. */
+import { decodeBatch } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
@@ -6,6 +7,7 @@ import { createNumberer } from '../recovery/offline-applier.js';
 import { type AppliedSlot, commandsOf, lackingIn, slotCodec } from '../state/index-records.js';
 import type { Metadata } from '../state/metadata.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
+import { entryCodec } from '../wire.js';
 import type { StoredSnapshot } from './stored-snapshot.js';
 
 export interface SourceSlot {
@@ -72,9 +74,11 @@ async function lateOutcomesAfter(source: SlotSource, slot: Slot): Promise<Outcom
   if (known !== undefined && known.slot <= slot) return known.outcomes;
   const outcomes = new OutcomeTable();
   for await (const found of source.slots(slot + 1, source.committedThrough)) {
-    if (isGap(found) || found.record === undefined) continue;
-    const applied = decodeAs(slotCodec, found.record, 'record');
-    outcomes.add(applied.outcomes.filter(({ firstIndex }) => firstIndex < applied.firstIndex));
+    if (isGap(found) || found.value.type !== 'batch') continue;
+    for (const bytes of decodeBatch(found.value.bytes).commands) {
+      const entry = decodeAs(entryCodec, bytes, 'entry');
+      if (entry.type === 'late-outcomes') outcomes.add(entry.outcomes);
+    }
   }
   lateOutcomes.set(source, { slot, outcomes });
   return outcomes;

@@ -1,32 +1,45 @@
 /**
  * Gives archivers the record of each slot, which says which of its commands were rejected.
  *
- * Rule: a record has only agreed outcomes (O1), and a slot waits for them only briefly.
- * Why: an archive never gets a slot twice, and its commands matter more than their outcomes. So the outcomes that are
- *   agreed later are added to the record of a later slot, where the tools look for them (source.ts).
+ * Rule: a record has only agreed outcomes (O1), and a slot waits for them only briefly. A replica that hands out a command
+ *   without its outcome *owes* that, and appends it to the log once it is agreed (O5).
+ * Why: commands matter more than their outcomes, and an archive never gets a slot twice. As an entry of the log, a late
+ *   outcome reaches every archive, from any replica, and without a further command. The tools look for it there (source.ts).
+ * Persists: an empty file `owed-from-INDEX`, before such a command is handed out. After a restart, all outcomes from that
+ *   index on count as owed. One that is appended twice does no harm.
  */
+import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
-import { encodeAs } from '@kvd/protocol';
-import { type AppliedSlot, commandsOf, lackingIn, slotCodec } from '../state/index-records.js';
-import { IndexSet, through } from '../state/index-set.js';
+import { encodeAs, supports } from '@kvd/protocol';
+import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
+import { lackingIn, slotCodec } from '../state/index-records.js';
+import { ALL, type IndexRange, IndexSet, through } from '../state/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
+import { numberedFiles } from '../state/numbered-files.js';
 import type { OutcomeAgreement } from '../state/outcome-agreement.js';
 import { type OutcomeRun, rejectionBytesOf } from '../state/outcome-runs.js';
+import { entryCodec, type Response } from '../wire.js';
+import { writeFile } from './new-cluster.js';
 
+const OWED_PREFIX = 'owed-from-';
 const LOOK_UP_MS = 400;
-/** One record gets at most about this many bytes of earlier rejections, from at most this many reads of the index. */
-const LATE_BYTES_MAX = 256 * 1024;
+const APPEND_INTERVAL_MS = 250;
+/** One entry has at most about this many bytes of rejections, from at most this many reads of the index. */
+const LATE_BYTES_MAX = 128 * 1024;
 const LATE_READS_MAX = 64;
-/** The late outcomes of this many slots are remembered, for other archivers and for one that asks again. */
-const CARRIERS_MAX = 32;
 
 export class ArchiveRecords {
   /** The commands that an archiver has got without their outcomes. */
   private readonly owed = new IndexSet();
-  private readonly lateBySlot = new Map<Slot, readonly OutcomeRun[]>();
-  private lastSlot: Slot = 0;
+  /** The indexes in the names of the files, in ascending order. Null until they have been listed. */
+  private saved: readonly number[] | null = null;
+  /** The last change of the files. They run one at a time. */
+  private saving: Promise<void> = Promise.resolve();
+  private isWorking = false;
+  private ticks = 0;
 
   constructor(
+    private readonly log: LogHandle,
     private readonly state: MachineState,
     private readonly agreement: OutcomeAgreement,
   ) {}
@@ -36,44 +49,89 @@ export class ArchiveRecords {
     const { state, agreement } = this;
     const range = { previousSlot: fromSlot - 1, slot: Math.min(throughSlot, state.appliedThrough) };
     let records = await state.commands.recordsIn(range);
-    const lacking = records.flatMap(lackingIn);
-    const [first, last] = [lacking[0], lacking.at(-1)];
-    if (first !== undefined && last !== undefined) {
-      const wanted = new IndexSet();
-      for (const each of lacking) wanted.add(each);
-      const lookUps = wanted.rangesIn(through(last.end)).map((each) => agreement.lookUp(each, LOOK_UP_MS));
-      await Promise.all([agreement.settle(last.end - 1), ...lookUps]);
+    const wanted = new IndexSet();
+    for (const each of records.flatMap(lackingIn)) wanted.add(each);
+    if (wanted.end > 0) {
+      const lookUps = wanted.rangesIn(ALL).map((each) => agreement.lookUp(each, LOOK_UP_MS));
+      await Promise.all([agreement.settle(wanted.end - 1), ...lookUps]);
       records = await state.commands.recordsIn(range);
     }
-    const carrier = records.at(-1);
-    if (carrier !== undefined && carrier.slot > this.lastSlot) await this.addLateOutcomes(carrier);
-    for (const each of records.flatMap(lackingIn)) this.owed.add(each);
-    return new Map(
-      records.map((applied) => {
-        const outcomes = [...(this.lateBySlot.get(applied.slot) ?? []), ...applied.outcomes];
-        return [applied.slot, encodeAs(slotCodec, { ...applied, outcomes })];
-      }),
-    );
+    const lacking = records.flatMap(lackingIn);
+    for (const each of lacking) this.owed.add(each);
+    if (lacking.length > 0) await this.save();
+    return new Map(records.map((applied) => [applied.slot, encodeAs(slotCodec, applied)]));
   }
 
-  /** No archiver has got the carrier yet, so each will get these outcomes. */
-  private async addLateOutcomes(carrier: AppliedSlot): Promise<void> {
-    const { owed, lateBySlot } = this;
-    const { commands, outcomes: ledger } = this.state;
-    this.lastSlot = carrier.slot;
+  tick(): void {
+    const { log, state } = this;
+    this.ticks += 1;
+    if (this.isWorking || this.ticks % log.toTicks(APPEND_INTERVAL_MS) !== 0) return;
+    if (this.saved !== null && this.saved.length === 0 && this.owed.end === 0) return;
+    if (!supports(log.cluster.version, 'agreed-outcomes') || !isCaughtUp(log) || log.state.isDisputed) return;
+    if (state.appliedThrough < state.ports.log.recovered.chosenThrough) return;
+    this.isWorking = true;
+    // After a failure, a later tick tries again.
+    void this.save()
+      .then(() => this.appendLateOutcomes())
+      .catch(() => undefined)
+      .finally(() => (this.isWorking = false));
+  }
+
+  private async appendLateOutcomes(): Promise<void> {
+    const { commands, outcomes: ledger, queue, index } = this.state;
+    const decided = this.owed
+      .rangesIn(through(index))
+      .flatMap((range) => ledger.votes.known.gapsIn(range))
+      .flatMap((range) => ledger.missing.gapsIn(range));
+    const covered: IndexRange[] = [];
     const late: OutcomeRun[] = [];
-    for (let reads = 0; reads < LATE_READS_MAX && rejectionBytesOf(late) < LATE_BYTES_MAX; reads += 1) {
-      const [decided] = owed
-        .rangesIn(through(commandsOf(carrier).first - 1))
-        .flatMap((range) => ledger.votes.known.gapsIn(range))
-        .flatMap((range) => ledger.missing.gapsIn(range));
-      if (decided === undefined) break;
-      const { outcomes, end } = await commands.outcomesIn(decided);
-      const range = outcomes.limit({ first: decided.first, end }, LATE_BYTES_MAX);
-      late.push(...outcomes.runsIn(range));
-      owed.delete(range);
-    }
-    if (late.length > 0) lateBySlot.set(carrier.slot, late);
-    for (const slot of lateBySlot.keys()) if (lateBySlot.size > CARRIERS_MAX) lateBySlot.delete(slot);
+    for (const { first, end } of decided)
+      for (let next = first; next < end;) {
+        if (covered.length === LATE_READS_MAX || rejectionBytesOf(late) >= LATE_BYTES_MAX) break;
+        const found = await commands.outcomesIn({ first: next, end });
+        const range = found.outcomes.limit({ first: next, end: found.end }, LATE_BYTES_MAX);
+        late.push(...found.outcomes.runsIn(range));
+        covered.push(range);
+        next = range.end;
+      }
+    // What is decided and still unknown is lost at all members.
+    if (queue.isClosed || (late.length > 0 && !(await this.append(late)))) return;
+    for (const range of covered) this.owed.delete(range);
+  }
+
+  /** Returns true once the entry is committed. */
+  private async append(outcomes: readonly OutcomeRun[]): Promise<boolean> {
+    const command = encodeAs(entryCodec, { type: 'late-outcomes', outcomes });
+    const response = await new Promise<Response>((resolve) => {
+      sendRequest(this.log, { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command }, resolve);
+      this.log.loop.drainAtEndOfTurn();
+    });
+    return response.type === 'result' && response.result;
+  }
+
+  /** Makes the files name the first command that is owed. A full disk must not stop the archiving, so tick() retries a failure. */
+  private save(): Promise<void> {
+    const { queue, ports } = this.state;
+    const update = async (): Promise<void> => {
+      if (queue.isClosed) return;
+      const saved = (this.saved ??= await this.recover());
+      const wanted = this.owed.rangesIn(ALL)[0]?.first;
+      if (wanted !== undefined && !saved.includes(wanted)) await writeFile(ports.files, OWED_PREFIX + wanted, []);
+      for (const index of saved) if (index !== wanted) await ports.files.remove(OWED_PREFIX + index);
+      this.saved = wanted === undefined ? [] : [wanted];
+    };
+    this.saving = this.saving.then(update).catch(() => undefined);
+    return this.saving;
+  }
+
+  /** Takes over what an earlier process owed. */
+  private async recover(): Promise<readonly number[]> {
+    const saved = (await numberedFiles(this.state.ports.files, OWED_PREFIX)).map(({ number }) => number);
+    const [first] = saved;
+    if (first === undefined) return saved;
+    const range = { first, end: this.state.index + 1 };
+    this.owed.add(range);
+    void this.agreement.lookUp(range, 0);
+    return saved;
   }
 }

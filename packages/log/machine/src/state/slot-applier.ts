@@ -315,6 +315,7 @@ export class SlotApplier {
       clients.close(entry);
       return true;
     }
+    if (entry.type === 'late-outcomes') return true;
     if (entry.type === 'skip-indexes') {
       gaps.add(head.index, entry.nextIndex);
       return true;
