@@ -117,10 +117,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
     if (value.type === 'configuration') inherited = addConfiguration(inherited, slot, value.configuration);
   const { configurations, upgrade } = withIndexGaps(reconfigured(inherited, replica), lastSlot, metadata);
   const { older, truncatedThrough } = survivor.log.recovered;
-  // Without gaps, the log can only begin after the last slot that it lacks.
-  const hasGaps = supports(clusterVersionOf(latestOf(inherited)), 'log-gaps') && !survivor.hasDivergedLog;
-  const lastMissing = isLogBehind || survivor.hasDivergedLog ? snapshotSlot : inspected.truncatedThrough;
-  const deletedThrough = hasGaps ? (older?.deletedThrough ?? truncatedThrough) : lastMissing;
+  const deletedThrough = survivor.hasDivergedLog ? snapshotSlot : (older?.deletedThrough ?? truncatedThrough);
   const applyToMetadata = createNumberer(metadata);
   // The snapshot's hash chain (S12) covers the old configurations. If the new log can be replayed from its first slot, the chain must be that of the replay.
   const replayed = new Metadata();

@@ -249,8 +249,6 @@ export class MachineState implements StateMachine, StateParts {
   get needsSnapshot(): boolean {
     const { head } = this.metadata;
     if (!this.isAtSlotBoundary || !this.mayCapture || this.initial.isWriting) return false;
-    // Release 0.9.0 finds the index only through a file of the snapshot's own slot.
-    if (this.commands.isAhead(head.slot) && !this.schedule.isWanted) return false;
     // The last two cases let a later version of the program recover without a peer.
     return this.schedule.isDue(
       this.durableThrough < head.preparedSlot ||
