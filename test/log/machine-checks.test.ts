@@ -3,7 +3,14 @@ import { once } from 'node:events';
 import { rmSync, truncateSync } from 'node:fs';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
-import { type ApplyContext, type Log, replayLog, type StatePosition } from '@kvd/log-library';
+import {
+  type ApplyContext,
+  type Log,
+  Rejection,
+  replayLog,
+  type StatePosition,
+  type UpgradeContext,
+} from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 
@@ -73,6 +80,52 @@ for (const [when, deposit] of Object.entries({ 'after a command': 5, 'of a new c
     t.match(later, { restores: 0, state: { total: 100 * deposit + 2 } }, 'a later command ends the doubt');
   });
 
+test('upgrade() learns the version of the state, and a replay refuses a program that has dropped it', async (t) => {
+  const { open, closeAll, dataOf } = await logCluster(t, 1);
+  const calls: UpgradeContext[] = [];
+  for (const version of [2, 4]) {
+    const upgrade = (context: UpgradeContext): void => void calls.push(context);
+    await (await open(Object.assign(new Counter(), { version, oldestVersion: 1, upgrade }))).submit(
+      1,
+      PATIENT,
+    );
+    await closeAll();
+  }
+  t.strictSame(calls, [
+    { index: 0, version: 2, fromVersion: 1 },
+    { index: 1, version: 4, fromVersion: 2 },
+  ]);
+  const dropped = () => Object.assign(new Counter(), { version: 4, oldestVersion: 4 });
+  const refusal = { code: 'KVD_MACHINE_FAILED', message: /to version 4 after index 1.* no upgrade\(\)/ };
+  await t.rejects(open(dropped()), refusal);
+  await t.rejects(replayLog({ data: dataOf(1), machine: dropped() }), refusal);
+});
+
+test('a snapshot() that cannot work shows at the first start', async (t) => {
+  const { open } = await logCluster(t, 1);
+  const warned = once(process, 'warning');
+  const log = await open(Object.assign(new Counter(), { snapshot: () => ['text'] as never }));
+  t.match(await warned, [{ message: /snapshot\(\) failed: each chunk/ }]);
+  t.match(await log.status(), { snapshotError: /each chunk/ });
+});
+
+test('all replicas stop if each is outvoted on another command', async (t) => {
+  const { openThree } = await logCluster(t, 3);
+  const logs = await openThree((id) =>
+    Object.assign(new Counter(), {
+      apply(amount: number): number {
+        if (amount === id) throw new Rejection('bad luck');
+        return 0;
+      },
+    }),
+  );
+  for (const log of logs) await log.submit(9, PATIENT);
+  const errors = Promise.all(logs.map(async (log) => (await once(log, 'error'))[0] as unknown));
+  await Promise.allSettled([1, 2, 3].map((amount) => logs[0].submit(amount, PATIENT)));
+  for (const error of await errors)
+    t.match(error, { code: 'KVD_STATE_DIVERGED', message: /at index [456], and no state has a majority/ });
+});
+
 for (const size of [1, 3])
   test(`a damaged initial snapshot never lets a migration run twice, in a cluster of ${size}`, async (t) => {
     const { open, dataOf } = await logCluster(t, size);
@@ -133,6 +186,13 @@ test('a restore() that ends before its chunks is refused, and never replaces the
       code: 'KVD_MACHINE_FAILED',
       message: /ended before it had read all chunks/,
     });
+  const failing = (chunks: Chunks): never => {
+    hasty(chunks);
+    throw new TypeError('a promise is not iterable');
+  };
+  await t.rejects(open(Object.assign(new Counter(), { restore: failing })), {
+    message: /restore\(\) failed/,
+  });
   const exact: Counter = Object.assign(new Counter(), {
     async restore(chunks: Chunks) {
       for await (const chunk of chunks) return void (exact.state = JSON.parse(Buffer.from(chunk).toString()));

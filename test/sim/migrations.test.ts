@@ -129,7 +129,7 @@ test('the mistakes of a deployment are found', async (t) => {
   );
   await t.rejects(
     deploy({ oldestVersion: 2 }),
-    /previous\(\) has version 1, but machine\(\) has the rules of versions 2/,
+    /previous\(\) has version 1, but machine\(\) has the rules of version 2 only/,
   );
 });
 

@@ -42,6 +42,8 @@ export const LOG_CAPABILITIES = {
   'rewritten-history': 13,
   /** A replica of `kvd/log` sends its snapshot of index 0 to a new member. */
   'initial-snapshot-transfer': 13,
+  /** The log of `kvd/log` says whether a version began with a migration, so that no replay leaves that out. */
+  'recorded-migrations': 13,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

@@ -19,6 +19,7 @@ export {
   type RestoreContext,
   type SnapshotChunks,
   type StatePosition,
+  type UpgradeContext,
   type SubmitOptions,
   type Timer,
   writeRecords,

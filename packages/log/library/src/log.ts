@@ -96,7 +96,7 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    * replica has applied it. Commands that are submitted at one replica are applied in that order, each at most once.
    *
    * Commands and results are what MessagePack carries, including `Uint8Array`. `apply()` receives a copy, in which
-   * a small `Uint8Array` may share its `buffer` with others.
+   * a `Uint8Array` owns its `buffer`, and a small `Buffer` may share it with others.
    *
    * @throws KvdError KVD_REJECTED: `apply()` threw a Rejection. KVD_OUTCOME_UNKNOWN: the command may have been applied,
    *   or may still be; if it has an `id`, submit it again. KVD_RESULT_LOST: it was applied, but its result is too large,

@@ -8,6 +8,7 @@ import { Reader } from './calls/reader.js';
 import type { SentGroups } from './calls/sent-groups.js';
 import { Submitter } from './calls/submitter.js';
 import { ClientSubmitter } from './clients/client-submitter.js';
+import { DivergenceReports } from './divergence-reports.js';
 import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import type { MachineMode } from './machine-mode.js';
@@ -67,6 +68,9 @@ export class MachineService implements MachineMode {
   /** Null unless the machine has nextTimer(). */
   private readonly timers: TimerScheduler | null;
   private readonly finder: OutcomeFinder;
+  private readonly divergenceReports: DivergenceReports;
+  /** The last one that the log has reported. */
+  private divergence: Divergence | null = null;
   private isProposingRetention = false;
   /** What the observer was last told. */
   private reported = { index: 0, migratedVersion: 0, wasRestored: false };
@@ -97,6 +101,7 @@ export class MachineService implements MachineMode {
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);
+    this.divergenceReports = new DivergenceReports(log);
     this.handOver = new SnapshotHandOver(log, state);
     this.initialTransfer = new InitialSnapshotTransfer(log, state);
     this.timers = state.driver.hasTimers
@@ -171,6 +176,8 @@ export class MachineService implements MachineMode {
     this.requestReadIndex();
     this.initialTransfer.tick();
     this.handOver.tick();
+    if (this.divergenceReports.tick(this.deps.state.loader.hasDiverged) && this.divergence !== null)
+      this.stopWithoutMajority(this.divergence);
   }
 
   onApplied(): void {
@@ -189,6 +196,7 @@ export class MachineService implements MachineMode {
     const { log, ports } = this.deps;
     const { isSplit, isLogIntact } = divergence;
     const where = placeOf(divergence);
+    this.divergence = divergence;
     if (!isSplit) {
       const reason = `this replica has diverged from the majority ${where}`;
       const stop = (message: string): void =>
@@ -210,11 +218,15 @@ export class MachineService implements MachineMode {
       this.backups.fail(new KvdError('KVD_STATE_DIVERGED', `${reason}; back up another replica`));
       return;
     }
+    this.stopWithoutMajority(divergence);
+  }
+
+  private stopWithoutMajority(divergence: Divergence): void {
     const causes = this.deps.state.driver.hasHash
       ? "Either apply() is not deterministic, or the machine's method hash() returns different values for equal states. Correct that"
       : 'Make apply() deterministic';
     const advice = `${causes}, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()`;
-    const message = `the replicas have diverged ${where}, and no state has a majority. ${advice}`;
+    const message = `the replicas have diverged ${placeOf(divergence)}, and no state has a majority. ${advice}`;
     this.deps.fail(new KvdError('KVD_STATE_DIVERGED', message));
   }
 
@@ -245,6 +257,7 @@ export class MachineService implements MachineMode {
     else if (message.type === 'result-reply') this.clients.onReply(from.replicaId, message);
     else if (message.type === 'index-query') this.indexRepairer.onQuery(from.replicaId, message);
     else if (message.type === 'index-reply') this.indexRepairer.onReply(from.replicaId, message);
+    else if (message.type === 'divergence-report') this.divergenceReports.onReport(from);
     else if (message.type === 'votes') this.agreement.onVotes(from, message);
     else if (message.type === 'votes-query') this.agreement.onQuery(from, message);
     else if (message.type === 'votes-reply') this.agreement.onReply(from, message);

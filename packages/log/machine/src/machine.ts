@@ -28,6 +28,12 @@ export interface StatePosition {
 /** The position of a snapshot in the log. */
 export type RestoreContext = StatePosition;
 
+/** Where a migration runs. `version` is the one that takes effect. */
+export interface UpgradeContext extends StatePosition {
+  /** The version whose shape the state has. It is 1 for the initial state of a new cluster. */
+  readonly fromVersion: number;
+}
+
 /** Something that is due at a certain time. */
 export interface Timer<Command = unknown> {
   /** The time, in ms since 1970. Derive it from the `timeMs` of a command. */
@@ -92,12 +98,13 @@ export interface Machine<Command = unknown, Result = unknown> {
   readonly oldestVersion?: number;
   /**
    * Migrates the state where a version above 1 takes effect, before any command or read of that version. It must be
-   * synchronous and deterministic, and an exception stops this replica. It is called once if a deployment skips versions,
-   * and with index 0 if a cluster begins with a later version. Keep a migration for as long as `restore()` reads the
-   * snapshots from before it. It runs once on each state: a machine with `durableIndex()` that has no later command is
+   * synchronous and deterministic, and an exception stops this replica. It is called for every new version, but only once if a
+   * deployment skips versions, and with index 0 if a cluster begins with a later version. So choose the steps by
+   * `fromVersion`. Keep them while any snapshot, backup or archive precedes them: a replica that must repeat a migration stops
+   * if this method is missing. It runs once on each state: a machine with `durableIndex()` that has no later command is
    * restored at a start, before it is migrated again.
    */
-  upgrade?(position: StatePosition): void;
+  upgrade?(context: UpgradeContext): void;
   /**
    * Returns the earliest timer, from the state alone, or undefined. The leader calls it after each batch of commands, so it
    * should be cheap. Once the log's time has reached `atMs`, the leader submits the command, which is applied like any

@@ -13,6 +13,7 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { Identity, Incarnation, Member, Slot } from '@kvd/paxos';
+import { supports } from '@kvd/protocol';
 import { isCaughtUp, proposeHere } from './requests.js';
 import type { MachineState } from './state/machine-state.js';
 import type { Entry, Message, VersionReport } from './wire.js';
@@ -149,7 +150,16 @@ export class VersionManager {
     this.ableAtTick = this.ticks;
     if (head.preparedVersion !== version) this.propose({ type: 'prepare-version', version });
     else if (reports.every(({ snapshotSlot }) => snapshotSlot >= preparedSlot))
-      this.propose({ type: 'set-version', version, preparedSlot });
+      this.propose({
+        type: this.recordsMigration ? 'migrate-to-version' : 'set-version',
+        version,
+        preparedSlot,
+      });
+  }
+
+  /** A later program may have dropped upgrade() with the old rules, and would replay the new commands on the old shape. */
+  private get recordsMigration(): boolean {
+    return this.state.driver.hasMigrations && supports(this.log.cluster.version, 'recorded-migrations');
   }
 
   private propose(entry: Entry): void {

@@ -87,6 +87,8 @@ const ENTRIES = {
   'skip-indexes': [6, { nextIndex: uint('index') }],
   /** Outcomes that an archive has missed (archive-records.ts). It changes no state. Requires the capability `agreed-outcomes`. */
   'late-outcomes': [7, { outcomes: runsCodec }],
+  /** Like `set-version`, from a program that has upgrade(). Requires the capability `recorded-migrations`. */
+  'migrate-to-version': [8, { version, preparedSlot: uint('slot') }],
   /** The sessions of remote clients (client-sessions.ts). They require the capability `client-sessions`. */
   'open-client': [16, { key: sessionFields.key, owner: ownerCodec }],
   'client-group': [
@@ -182,6 +184,8 @@ const MESSAGES = {
   'votes-query': [70, indexRange],
   /** All that the sender knows of a first part of that range. */
   'votes-reply': [71, { ...indexRange, ...votes, agreed: runsCodec }],
+  /** The sender awaits its repair (divergence-reports.ts). Requires the capability `agreed-outcomes`. */
+  'divergence-report': [72, {}],
   /** Asks for the outcome of a client's call (client-submitter.ts). Requires the capability `client-sessions`. */
   'result-query': [80, { ...sessionFields, sequence: uint('sequence') }],
   /** The outcome is empty if the sender lacks it too. */

@@ -116,7 +116,8 @@ export class ArchiveRecords {
       if (queue.isClosed) return;
       const saved = (this.saved ??= await this.recover());
       const wanted = this.owed.rangesIn(ALL)[0]?.first;
-      if (wanted !== undefined && !saved.includes(wanted)) await writeFile(ports.files, OWED_PREFIX + wanted, []);
+      if (wanted !== undefined && !saved.includes(wanted))
+        await writeFile(ports.files, OWED_PREFIX + wanted, []);
       for (const index of saved) if (index !== wanted) await ports.files.remove(OWED_PREFIX + index);
       this.saved = wanted === undefined ? [] : [wanted];
     };

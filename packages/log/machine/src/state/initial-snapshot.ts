@@ -16,11 +16,11 @@ import type { SnapshotChunks } from '../machine.js';
 import type { DraftFile } from '../ports.js';
 import { writeFile } from '../recovery/new-cluster.js';
 import { iterateUntilAborted } from '../until-aborted.js';
-import { FIRST_VERSION, inBlocks } from './machine-driver.js';
+import { FIRST_VERSION, inBlocks, MachineError } from './machine-driver.js';
 import { EMPTY_HEAD, Metadata } from './metadata.js';
 import { captureMetadata, encodeSnapshot, readMetadata } from './snapshot-file.js';
 import type { SnapshotLoader } from './snapshot-loader.js';
-import { release } from './snapshot-writer.js';
+import { release, type SnapshotWriter } from './snapshot-writer.js';
 import type { StateParts } from './state-parts.js';
 
 export const INITIAL_SNAPSHOT = 'initial-snapshot';
@@ -43,8 +43,7 @@ export class InitialSnapshot {
   constructor(
     private readonly parts: StateParts,
     private readonly loader: Pick<SnapshotLoader, 'restore'>,
-    /** Ends the wait for the machine's chunks. */
-    private readonly abandoned: AbortSignal,
+    private readonly writer: Pick<SnapshotWriter, 'abandoned' | 'error'>,
   ) {}
 
   /**
@@ -108,7 +107,7 @@ export class InitialSnapshot {
       await this.write(UNMIGRATED_SNAPSHOT, FIRST_VERSION, machineBlocks, null);
     } catch (error) {
       driver.abandoned.signal.throwIfAborted();
-      this.onFailure(error);
+      this.parts.ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
     }
   }
 
@@ -142,7 +141,7 @@ export class InitialSnapshot {
       const { chunks, hash } = driver.snapshot({ index: 0, version });
       const machineBlocks = iterateUntilAborted(
         inBlocks(chunks, PAGE_BYTES_MAX, this.chunkCheckOf(chunks)),
-        this.abandoned,
+        this.writer.abandoned.signal,
       );
       this.isWriting = true;
       void queue.run(async () => {
@@ -159,8 +158,15 @@ export class InitialSnapshot {
     }
   }
 
+  /** The next snapshot may be days away, so this is the moment to reveal a snapshot() that cannot work. */
   private onFailure(error: unknown): void {
-    this.parts.ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
+    const { ports, queue } = this.parts;
+    ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
+    if (queue.isClosed || !(error instanceof MachineError)) return;
+    this.writer.error = error.message;
+    ports.onWarning?.(
+      `${error.message}. Until it works, the log is not truncated, and no backup can be taken`,
+    );
   }
 
   /**
@@ -171,7 +177,7 @@ export class InitialSnapshot {
     const { queue } = this.parts;
     let endsAtClose = false;
     return () => {
-      this.abandoned.throwIfAborted();
+      this.writer.abandoned.signal.throwIfAborted();
       endsAtClose ||= Symbol.asyncIterator in chunks && !queue.isClosed;
       if (endsAtClose) queue.checkWanted();
     };

@@ -12,6 +12,7 @@ import {
   type SnapshotChunks,
   type StatePosition,
   type Timer,
+  type UpgradeContext,
 } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { untilAborted } from '../until-aborted.js';
@@ -44,8 +45,13 @@ export interface MachineSnapshot<Chunks> {
 
 /** A failure of the application's machine, as opposed to one of the disk. It stops the replica. */
 export class MachineError extends KvdError {
-  constructor(message: string, details: { readonly cause?: unknown; readonly index?: number } = {}) {
-    super('KVD_MACHINE_FAILED', 'cause' in details ? `${message}: ${messageOf(details.cause)}` : message);
+  constructor(
+    message: string,
+    details: { readonly cause?: unknown; readonly index?: number } = {},
+    remedy = '',
+  ) {
+    const problem = 'cause' in details ? `${message}: ${messageOf(details.cause)}` : message;
+    super('KVD_MACHINE_FAILED', remedy === '' ? problem : `${problem}. ${remedy}`);
     Object.assign(this, details);
   }
 }
@@ -146,7 +152,7 @@ export class MachineDriver {
   requireVersion(version: number): void {
     if (version > this.version)
       throw new MachineError(
-        `version ${version} of apply() is in effect, but this program has only version ${this.version}`,
+        `version ${version} of apply() is in effect, but this program has only version ${this.version}; run a program that has version ${version}`,
       );
   }
 
@@ -184,20 +190,29 @@ export class MachineDriver {
     }
   }
 
-  /** Called where a version takes effect. A machine that has a later command has been through this. @throws MachineError */
-  upgrade(position: StatePosition): void {
-    this.requireVersion(position.version);
+  /**
+   * Called where a version takes effect. A machine that has a later command has been through this. `isMigration`: the program
+   * that introduced the version had upgrade(). @throws MachineError
+   */
+  upgrade(context: UpgradeContext, isMigration: boolean): void {
+    const { index, version } = context;
+    this.requireVersion(version);
     // Every command follows this call or a restore.
     usedMachines.add(this.machine);
-    if (!this.hasMigrations || position.version === FIRST_VERSION || this.index > position.index) return;
-    if (position.version <= this.migratedVersion) return;
-    this.migratedVersion = position.version;
+    if (version === FIRST_VERSION || this.index > index || version <= this.migratedVersion) return;
+    if (!this.hasMigrations && !isMigration) return;
+    if (!this.hasMigrations)
+      throw new MachineError(
+        `upgrade() migrated the state to version ${version} after index ${index}, and must do so again from an earlier snapshot, but this program has no upgrade(). Put that migration back`,
+      );
+    this.migratedVersion = version;
     try {
-      synchronous(this.machine.upgrade?.(position));
+      synchronous(this.machine.upgrade?.(context));
     } catch (cause) {
       throw new MachineError(
-        `upgrade() to version ${position.version} failed after index ${position.index}`,
+        `upgrade() to version ${version} failed after index ${index}`,
         { cause },
+        'That version has taken effect, so an older program cannot start: correct upgrade(), and open the log again',
       );
     }
   }

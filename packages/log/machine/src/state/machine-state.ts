@@ -104,7 +104,7 @@ export class MachineState implements StateMachine, StateParts {
       options.snapshotBlockBytes,
     );
     this.loader = new SnapshotLoader(this, this.writer, (metadata) => this.onLoaded(metadata));
-    this.initial = new InitialSnapshot(this, this.loader, this.writer.abandoned.signal);
+    this.initial = new InitialSnapshot(this, this.loader, this.writer);
     this.hasher = new ContentHasher(this.driver, ports);
     this.stuckIndex = new StuckIndexDetector(this.driver, ports);
     this.applier = this.createApplier();

@@ -121,7 +121,7 @@ export function contradiction(
 ): MachineError {
   const [now, before] = isRejected ? ['rejects', 'accepted'] : ['accepts', 'rejected'];
   return new MachineError(
-    `apply() ${now} the command at index ${index}, which the log has recorded as ${before}. Either its rules have changed, or it is not deterministic. Keep the old rules for the commands of the current version, and give the new rules a new version`,
+    `apply() ${now} the command at index ${index}, which the log has recorded as ${before}. Either its rules have changed, or it is not deterministic. Keep the old rules for the commands of the current version, and give the new rules a new version. If no program can repeat the old outcomes, rebuild the state with replayLog({ skip: [${index}] }), which leaves that command out, and restoreLog()`,
     { index },
   );
 }

@@ -41,8 +41,13 @@ export class RestoreFeed {
   private async *generate(): AsyncGenerator<Uint8Array> {
     while (!this.isClosed) {
       this.pendingRead = this.read();
-      const next = await this.pendingRead;
+      const next = await this.pendingRead.catch((error: unknown) => {
+        // After restore() has failed, the file is closed under this read.
+        if (this.isClosed) return null;
+        throw error;
+      });
       this.pendingRead = null;
+      if (next === null) break;
       if (next.done === true && (this.hasDelivered || !this.isClosed)) return;
       if (next.done === true || this.isClosed) break;
       this.hasDelivered = true;

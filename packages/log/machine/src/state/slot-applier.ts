@@ -11,7 +11,7 @@ import type { ApplyJournal, IdOutcome } from './apply-journal.js';
 import type { ClientSessions } from './client-sessions.js';
 import type { CommandIndex } from './command-index.js';
 import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from './id-table.js';
-import type { MachineDriver } from './machine-driver.js';
+import { FIRST_VERSION, type MachineDriver } from './machine-driver.js';
 import type { Metadata } from './metadata.js';
 import type { OutcomeLedger } from './outcome-ledger.js';
 import { ACCEPTED, bytesOf, type OutcomeRun } from './outcome-runs.js';
@@ -333,7 +333,11 @@ export class SlotApplier {
     }
     const isPrepared = head.preparedVersion === entry.version && head.preparedSlot === entry.preparedSlot;
     if (head.version > 0 && !isPrepared) return false;
-    this.deps.driver.upgrade({ index: head.index, version: entry.version });
+    const fromVersion = Math.max(FIRST_VERSION, head.version);
+    this.deps.driver.upgrade(
+      { index: head.index, version: entry.version, fromVersion },
+      entry.type === 'migrate-to-version',
+    );
     head.version = entry.version;
     this.deps.onVersion?.(entry.version);
     return true;

@@ -107,6 +107,7 @@ export class Archiver {
         if (index < skipped && reference.at(index).outcome.type === 'rejected')
           throw new Rejection('as before');
       },
+      upgrade: () => undefined,
       snapshot: () => [],
       restore: () => undefined,
     };

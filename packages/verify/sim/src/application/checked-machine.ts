@@ -126,7 +126,7 @@ export class CheckedMachine {
   }
 
   upgrade(position: StatePosition): void {
-    upgrade(this.machine, position, this.who);
+    upgrade(this.machine, { ...position, fromVersion: Math.max(1, this.version) }, this.who);
     this.version = position.version;
     if (position.index === 0) return;
     this.who = `${this.who}, after upgrade() to version ${position.version}`;

@@ -26,7 +26,7 @@ const CAUSES = {
     'apply() is not deterministic. It must not depend on Date.now(), Math.random(), or variables that machines share. Use `timeMs` of its second argument, and put random values into the command.',
   readOnly: 'snapshot() changes the state.',
   completeness:
-    'a field is missing from the snapshot, or restore() does not bring it back as it was. Note that restore() may get the bytes in other chunks.',
+    'a field is missing from the snapshot, or restore() does not bring it back as it was. Note that restore() may get the bytes in other chunks, and must await all of its work.',
   isolation:
     'the snapshot sees later commands. snapshot() must capture the state when it is called, because its chunks are read while apply() goes on. The body of a generator function runs too late, and a shallow copy shares its objects.',
   replacement: 'restore() keeps old state. It must replace the whole state, not add to it.',

@@ -9,6 +9,7 @@ import {
   type RestoreContext,
   type SnapshotChunks,
   type StatePosition,
+  type UpgradeContext,
   type Timer,
 } from '@kvd/machine';
 import { safety } from '../checkers/violation.js';
@@ -46,7 +47,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
   readonly oldestVersion: number;
   readonly durableIndex?: () => number;
   readonly aroundApply?: (run: () => number) => void;
-  readonly upgrade?: (position: StatePosition) => void;
+  readonly upgrade?: (position: UpgradeContext) => void;
   readonly hash?: (position: StatePosition) => string | undefined;
   readonly nextTimer?: () => Timer<NumberedCommand> | undefined;
   /** True from a wrong outcome until the next restore. */
@@ -96,10 +97,15 @@ export class HostedMachine implements Machine<NumberedCommand> {
     else this.process.storage.delete(CORRUPT);
   }
 
-  private migrate(position: StatePosition): void {
+  private migrate(position: UpgradeContext): void {
     const { storage, name } = this.process;
     if (Number(storage.get(MIGRATED) ?? 0) >= position.version)
       throw safety('upgrade', `${name} migrates one state to version ${position.version} twice`);
+    if (position.fromVersion !== Math.max(1, this.checked.version))
+      throw safety(
+        'upgrade',
+        `${name} migrates a state of version ${this.checked.version} from ${position.fromVersion}`,
+      );
     storage.set(MIGRATED, position.version);
     this.checked.upgrade(position);
   }

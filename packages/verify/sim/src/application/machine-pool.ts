@@ -34,9 +34,9 @@ export class MachinePool {
     if (position.version > version || position.version < oldestVersion)
       throw new Mistake(
         'call',
-        `previous() has version ${position.version}, but machine() has the rules of versions ${oldestVersion} to ${version}. It needs those of the version in effect until every replica has been upgraded`,
+        `previous() has version ${position.version}, but machine() has the rules of ${oldestVersion === version ? `version ${version} only` : `versions ${oldestVersion} to ${version}`}. It needs those of the version in effect until every replica has been upgraded`,
       );
-    upgrade(previous, position, 'the previous program');
+    upgrade(previous, { ...position, fromVersion: 1 }, 'the previous program');
     try {
       const bytes = await readAll(synchronous(previous.snapshot(position)));
       await opened.machine.restore(Readable.from([bytes]), position);

@@ -13,6 +13,7 @@ import {
   Rejection,
   runInTransaction,
   type StatePosition,
+  type UpgradeContext,
   synchronous,
 } from '@kvd/machine';
 import type { Application } from './application.js';
@@ -99,10 +100,14 @@ export function timerOf(machine: Machine, index: number, who: string): ExpectedT
 }
 
 /** @throws Mistake */
-export function upgrade(machine: Machine, { index, version }: StatePosition, who: string): void {
+export function upgrade(
+  machine: Machine,
+  { index, version, fromVersion }: UpgradeContext,
+  who: string,
+): void {
   try {
     if (version > 1 && typeof machine.upgrade === 'function')
-      synchronous(machine.upgrade({ index, version }));
+      synchronous(machine.upgrade({ index, version, fromVersion }));
   } catch (cause) {
     throw failedCall(`upgrade() to version ${version} failed at index ${index} on ${who}`, cause);
   }
@@ -148,8 +153,8 @@ export class Reference {
     const { index, version } = context;
     const earlierTimer = this.timer;
     this.hasFailed = true;
-    if (version > Math.max(this.firstVersion, this.versionAt(index - 1)))
-      upgrade(this.machine, { index: index - 1, version }, who);
+    const fromVersion = Math.max(1, this.firstVersion, this.versionAt(index - 1));
+    if (version > fromVersion) upgrade(this.machine, { index: index - 1, version, fromVersion }, who);
     let outcome = returned(undefined);
     inTransaction(this.machine, who, () => {
       outcome = applyTo(this.machine, bytes, context, who);
