@@ -158,12 +158,13 @@ export class InitialSnapshot {
     }
   }
 
-  /** The next snapshot may be days away, so this is the moment to reveal a snapshot() that cannot work. */
+  /** The next snapshot may be days away, so this is the moment to reveal a snapshot() that cannot work. A regular one is retried. */
   private onFailure(error: unknown): void {
-    const { ports, queue } = this.parts;
+    const { ports, queue, schedule } = this.parts;
     ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
     if (queue.isClosed || !(error instanceof MachineError)) return;
     this.writer.error = error.message;
+    schedule.onFailure();
     ports.onWarning?.(
       `${error.message}. Until it works, the log is not truncated, and no backup can be taken`,
     );
