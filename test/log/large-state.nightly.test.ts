@@ -44,9 +44,10 @@ test('over 600 MiB of state go through a snapshot, a restart and a new member', 
   const listen = await freeAddress();
   const first = await start(1, { listen });
   for (let count = 0; count < COMMANDS; count++) await first.call('add', RECORDS_PER_COMMAND);
-  for (let count = 0; count < 300; count++) await first.call('add', 0);
+  for (let count = 0; count < 500; count++) await first.call('add', 0);
   const bytes = await first.call<number>('backupBytes');
   t.ok(bytes > 600 * MIB, `the snapshot has ${Math.round(bytes / MIB)} MiB`);
+  while ((await first.call<number>('firstIndex')) <= COMMANDS) await first.call('add', 0);
   await first.call('add', 1);
   const { size, checksum } = await first.call<Report>('report');
   t.equal(size, COMMANDS * RECORDS_PER_COMMAND + 1);

@@ -37,6 +37,7 @@ const calls = {
   add: (count) => log.submit({ count }, PATIENT),
   addMember: (id) => log.addMember(id, PATIENT),
   backupBytes: async () => (await log.backup(PATIENT)).reduce((sum, { length }) => sum + length, 0),
+  firstIndex: async () => (await log.status()).firstIndex,
   report: () =>
     log.read(
       () => ({
