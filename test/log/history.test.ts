@@ -263,7 +263,9 @@ test('the only replica with a retention keeps its history when it has fallen beh
     .hole;
   t.ok(from >= 50 && nextIndex <= 191, `the hole is from ${from} up to ${nextIndex}`);
   t.strictSame(history, allBut(from, nextIndex));
-  await Promise.all([keeper.close(), closeAll()]);
+  // Its outcomes of the commands that it has missed are agreed only while a peer can be asked.
+  await keeper.close();
+  await closeAll();
   const data = dataOf(3);
   t.strictSame(await storedHistoryOf(data), history);
   t.match(await replayLog({ data, machine: new Texts(), toIndex: 40 }), { index: 40 });
