@@ -1,6 +1,6 @@
 /** `kvd/log` opens the directories and backups of every release, and refuses the replicas of those before 0.10.0. */
 import type * as library from '@kvd/log-library';
-import { restoreLog } from '@kvd/log-library';
+import { recoverLog, restoreLog } from '@kvd/log-library';
 import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { peersOf } from '../support/kvd-process.js';
@@ -38,6 +38,16 @@ for (const release of ['0.8.0', '0.9.0', '0.10.0'] as const)
     t.equal(await log.submit(1, PATIENT), 8);
     t.equal(await log.submit(7, { id: 'a', ...PATIENT }), 7);
   });
+
+test('a directory of 0.9.0, whose log could have no gaps, is recovered', async (t) => {
+  const logs = new Counters(t);
+  const { openLog } = await libraryOf('0.9.0');
+  const old = await openLog({ data: logs.path('old'), machine: new Counter(), snapshotSlots: 8, alpha: 8 });
+  for (let count = 0; count < 40; count++) await old.submit(1, PATIENT);
+  await old.close();
+  await recoverLog({ data: logs.path('old') });
+  t.equal(await (await logs.open('old')).submit(1, PATIENT), 41);
+});
 
 test('a replica of 0.10.0 is accepted, and one of 0.9.0 is refused', async (t) => {
   const logs = new Counters(t);
