@@ -69,7 +69,7 @@ export class MachineService implements MachineMode {
   private readonly timers: TimerScheduler | null;
   private readonly finder: OutcomeFinder;
   private readonly divergenceReports: DivergenceReports;
-  /** The last one that the log has reported. */
+  /** Null unless this replica awaits its repair. */
   private divergence: Divergence | null = null;
   private isProposingRetention = false;
   /** What the observer was last told. */
@@ -176,7 +176,7 @@ export class MachineService implements MachineMode {
     this.requestReadIndex();
     this.initialTransfer.tick();
     this.handOver.tick();
-    if (this.divergenceReports.tick(this.deps.state.loader.hasDiverged) && this.divergence !== null)
+    if (this.divergenceReports.tick(this.divergence !== null) && this.divergence !== null)
       this.stopWithoutMajority(this.divergence);
   }
 
@@ -186,6 +186,7 @@ export class MachineService implements MachineMode {
 
   onStateReplaced(): void {
     this.reported.wasRestored = true;
+    this.divergence = null;
     if (this.repairedAtMs === 'repairing') this.repairedAtMs = this.deps.ports.steadyMs();
     this.submitter.onStateReplaced();
     this.entries.onRepaired();
