@@ -8,7 +8,7 @@ import type { LogOptions } from './api.js';
 import type { RequestSummarizer } from './live-trace/step.js';
 import type { Done } from './ports.js';
 import type { OutstandingCounter, PendingRequest, ResponseSink } from './requests/pending-request.js';
-import type { ServingRefusal } from './serving-status.js';
+import type { Divergence } from './state/digest-voting.js';
 import type { ServiceMessage } from './wire/peer-codec.js';
 
 export interface LogHandle {
@@ -84,6 +84,12 @@ export interface LogLeadership {
   clusterMs(): ClusterMs;
 }
 
+/** Why a replica serves nothing, or not from its state. */
+export interface ServingRefusal {
+  readonly code: 'KVD_STATE_DIVERGED' | 'KVD_UNAVAILABLE';
+  readonly message: string;
+}
+
 /** Whether the state may be used. Every member derives from the table in state/state-trust.ts, and is always current. */
 export interface LogTrust {
   /** Why the replica serves no requests, or null if it does. Its state has failed or diverged, or is stuck. */
@@ -94,6 +100,8 @@ export interface LogTrust {
   readonly mayServe: boolean;
   /** True while this replica's log or state is known to differ from another's. */
   readonly isDisputed: boolean;
+  /** The divergence that a peer's snapshot has yet to repair, or null if there is none. */
+  readonly divergence: Divergence | null;
   /** True if the digests show that this replica has the cluster's log, whatever the service's own comparison finds. */
   readonly isLogConfirmed: boolean;
   /** True if the state is confirmed and not disputed, so that an archive or a peer may take its records. */

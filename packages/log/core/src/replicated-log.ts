@@ -11,11 +11,10 @@ import type { ClusterId, Identity, ReplicaId, Slot } from '@kvd/paxos';
 import type { PaxosRole, LogOptions, LogPorts, LogStatus, LogApi } from './api.js';
 import { createComponents, type LogInternals } from './create-components.js';
 import { createHandle } from './create-handle.js';
-import type { LogHandle, LoopPhase } from './handle.js';
+import type { LogHandle, LoopPhase, ServingRefusal } from './handle.js';
 import { rethrowAsInternalError } from './loop.js';
 import type { TransportHandler } from './ports.js';
 import type { LogService } from './service.js';
-import type { ServingRefusal } from './serving-status.js';
 import { describeStatus } from './status.js';
 import type { PeerMessage } from './wire/peer-messages.js';
 

@@ -6,6 +6,7 @@
  * response until it has applied the same slots, so that its client can read its own writes here.
  */
 import type { Slot } from '@kvd/paxos';
+import type { ServingRefusal } from './handle.js';
 import type { ReplicaContext } from './replica-context.js';
 import type { StateManager } from './state/state-manager.js';
 
@@ -15,12 +16,6 @@ const FAR_BEHIND_SLOTS = 1_024;
 const CAUGHT_UP_SLOTS = 512;
 /** Nor is a replica keeping up if it needs this long to apply a slot that it knows to be chosen: slots can be large. */
 const FAR_BEHIND_MS = 5_000;
-
-/** Why a replica serves nothing, or not from its state. */
-export interface ServingRefusal {
-  readonly code: 'KVD_STATE_DIVERGED' | 'KVD_UNAVAILABLE';
-  readonly message: string;
-}
 
 export const WITNESS_REFUSAL = unavailable('a witness keeps no state');
 

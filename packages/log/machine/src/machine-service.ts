@@ -69,8 +69,6 @@ export class MachineService implements MachineMode {
   private readonly timers: TimerScheduler | null;
   private readonly finder: OutcomeFinder;
   private readonly divergenceReports: DivergenceReports;
-  /** Null unless this replica awaits its repair. */
-  private divergence: Divergence | null = null;
   private isProposingRetention = false;
   /** What the observer was last told. */
   private reported = { index: 0, migratedVersion: 0, wasRestored: false };
@@ -176,8 +174,9 @@ export class MachineService implements MachineMode {
     this.requestReadIndex();
     this.initialTransfer.tick();
     this.handOver.tick();
-    if (this.divergenceReports.tick(this.divergence !== null) && this.divergence !== null)
-      this.stopWithoutMajority(this.divergence);
+    const { divergence } = this.deps.log.trust;
+    if (this.divergenceReports.tick(divergence !== null) && divergence !== null)
+      this.stopWithoutMajority(divergence);
   }
 
   onApplied(): void {
@@ -186,7 +185,6 @@ export class MachineService implements MachineMode {
 
   onStateReplaced(): void {
     this.reported.wasRestored = true;
-    this.divergence = null;
     if (this.repairedAtMs === 'repairing') this.repairedAtMs = this.deps.ports.steadyMs();
     this.submitter.onStateReplaced();
     this.entries.onRepaired();
@@ -197,7 +195,6 @@ export class MachineService implements MachineMode {
     const { log, ports } = this.deps;
     const { isSplit, isLogIntact } = divergence;
     const where = placeOf(divergence);
-    this.divergence = divergence;
     if (!isSplit) {
       const reason = `this replica has diverged from the majority ${where}`;
       const stop = (message: string): void =>

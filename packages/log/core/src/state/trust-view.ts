@@ -1,7 +1,6 @@
 /** Derives from the current value of the table in state-trust.ts what may be done with the state. It changes nothing. */
 import type { Slot } from '@kvd/paxos';
-import type { LogTrust } from '../handle.js';
-import type { ServingRefusal } from '../serving-status.js';
+import type { LogTrust, ServingRefusal } from '../handle.js';
 import type { ApplyError } from './apply-failure.js';
 import type { Divergence, StateDigest } from './digest-voting.js';
 import { type Contest, type StateRepair, type StateTrust, STUCK_ATTEMPTS } from './state-trust.js';
