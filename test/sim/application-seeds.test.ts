@@ -239,7 +239,7 @@ finds(
 );
 
 finds(
-  'a restarted replica serves before its history is confirmed',
+  'a restarted replica serves before its state is confirmed',
   /^S12/,
   inReplica(({ log }) => overrideProperty(log.internals.stateManager.trust, 'isConfirmed', () => true)),
   'restored directories',
@@ -248,7 +248,7 @@ finds(
   'the hash chain leaves out the commands',
   /^S12/,
   inMetadata((metadata) =>
-    wrap(metadata, 'extendHistory', (extend) => (slot) => extend(slot, { type: 'noop' })),
+    wrap(metadata, 'extendChain', (extend) => (slot) => extend(slot, { type: 'noop' })),
   ),
   'restored directories',
 );
@@ -336,7 +336,7 @@ finds(
   CONTESTS,
 );
 finds(
-  'agreement on the history ends a contest about the contents',
+  'agreement on the hash chain ends a contest about the contents',
   /^S12: .* serves its corrupt state again/,
   inReplica((replica) => {
     wrap(replica.log.internals.stateManager.trust, 'isDecisive', () => () => true);
@@ -438,7 +438,7 @@ finds(
     wrap(
       log.internals.stateManager.logKeeper.truncator,
       'markHistory',
-      () => () => log.internals.ports.log.history?.markHistory(log.heldSlots.chosenThrough),
+      () => () => log.internals.ports.log.maintenance?.markHistory(log.heldSlots.chosenThrough),
     ),
   ),
 );
@@ -460,7 +460,8 @@ findsWithBitRot(
     wrap(
       internals.stateManager.logKeeper.truncator,
       'historyBound',
-      (bound) => () => Math.min(bound(), internals.ports.state.durableThrough - internals.node.history.alpha),
+      (bound) => () =>
+        Math.min(bound(), internals.ports.state.durableThrough - internals.node.configurations.alpha),
     ),
   ),
 );

@@ -15,7 +15,7 @@
 export const LOG_CAPABILITIES = {
   // Release 0.8.0
   /** The leader chooses where replicas compare their states, and a restarted replica waits for such a comparison (S12). */
-  'confirmed-history': 10,
+  'hash-chain': 10,
   /** `kvd/log` stores the whole Rejection of a command with an id, and not only the beginning of its message. */
   'stored-rejections': 10,
 
@@ -27,7 +27,7 @@ export const LOG_CAPABILITIES = {
   /** `kvd/log` records on disk which commands were rejected. */
   'recorded-outcomes': 12,
   /** A restore or a recovery of `kvd/log` leaves a gap in the indexes. */
-  'index-gaps': 12,
+  'index-jumps': 12,
   /** `kvd/log` tells a retry from another command with the same id by a checksum, and not by SHA-256. */
   'crc-fingerprints': 12,
 
@@ -39,7 +39,7 @@ export const LOG_CAPABILITIES = {
   /** The log of `kvd/log` has the sessions of remote clients. */
   'client-sessions': 13,
   /** A snapshot of `kvd/log` records through which index a replay with `skip` has rewritten the history. */
-  'rewritten-history': 13,
+  'rewritten-indexes': 13,
   /** A replica of `kvd/log` sends its snapshot of index 0 to a new member. */
   'initial-snapshot-transfer': 13,
   /** The log of `kvd/log` says whether a version began with a migration, so that no replay leaves that out. */

@@ -51,7 +51,7 @@ export class ChangeNotifier {
   /** Called when a configuration may have been chosen. */
   checkConfiguration(): void {
     const { node, ports, tracer } = this.deps;
-    const latest = node.history.latest?.configuration;
+    const latest = node.configurations.latest?.configuration;
     if (!latest || latest === this.knownConfiguration) return;
     this.knownConfiguration = latest;
     ports.transport.setCluster(latest.clusterId, clusterVersionOf(latest));
@@ -64,7 +64,7 @@ export class ChangeNotifier {
   /** Connects to the members, and to every replica that has connected to us. */
   updatePeers(): void {
     this.deps.ports.transport.setPeers(
-      this.deps.neighbors.peersToDial(this.deps.node.history.latest?.configuration),
+      this.deps.neighbors.peersToDial(this.deps.node.configurations.latest?.configuration),
     );
   }
 

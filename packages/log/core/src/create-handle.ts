@@ -90,7 +90,7 @@ function leadershipOf({
 function clusterOf({ node, versions, sites, membership }: HandleDependencies): LogCluster {
   return {
     get members() {
-      return node.history.latest?.configuration.members ?? [];
+      return node.configurations.latest?.configuration.members ?? [];
     },
     get version() {
       return versions.current;
@@ -158,15 +158,6 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
 function stateOf({ stateManager, freshness }: HandleDependencies): LogState {
   return {
     hasCompared: (slot) => stateManager.divergence.hasCompared(slot),
-    get isDisputed() {
-      return stateManager.trust.isDisputed;
-    },
-    get isHistoryConfirmed() {
-      return stateManager.trust.isLogConfirmed;
-    },
-    get isCopy() {
-      return stateManager.trust.isCopy;
-    },
     onContested: (index) => stateManager.divergence.onServiceContested(index),
     onDiverged: (index, isSplit) => stateManager.divergence.onServiceDiverged(index, isSplit),
     get isReceivingSnapshot() {

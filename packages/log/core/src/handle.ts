@@ -110,14 +110,10 @@ export interface LogTrust {
   readonly isCopy: boolean;
 }
 
-/** What this replica may serve from its state. */
+/** Whether this replica has a state to read, and how far that lags. */
 export interface LogServing {
-  /** Why the replica serves no requests, or null if it does. */
-  readonly refusal: ServingRefusal | null;
-  /** Why this replica's own state cannot be read now, or null if it can. */
+  /** Why this replica's own state cannot be read now, or null if it can. It includes `LogTrust.refusal`. */
   readonly readRefusal: ServingRefusal | null;
-  /** False until the other replicas have confirmed this one's history (S12). Until then, it serves only stale reads. */
-  readonly isConfirmed: boolean;
   /** True if the state lags so far that clients should use another replica. */
   readonly isFarBehind: boolean;
   /** True if the log is truncated beyond the state, which therefore needs a peer's snapshot. */
@@ -211,12 +207,6 @@ export interface LogSlots {
 export interface LogState {
   /** True once the state after this slot has been compared with those of the other replicas (S12). */
   hasCompared(slot: Slot): boolean;
-  /** True while this replica's history may differ from that of the others (S12). */
-  readonly isDisputed: boolean;
-  /** True if the other replicas have confirmed this replica's history, and no comparison of digests disputes it. */
-  readonly isHistoryConfirmed: boolean;
-  /** True if the state comes from a peer's snapshot, and no majority has agreed on it since. */
-  readonly isCopy: boolean;
   /**
    * For a service that compares more than the digests: the replicas differ at this `StateMachine.index`, and no majority has
    * decided. Nothing is served until it is called with null.

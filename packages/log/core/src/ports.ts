@@ -51,11 +51,11 @@ export interface LogStore {
   reload(done: Done<RecoveredLog>): void;
   close(done: Done<void>): void;
   /** If absent, damage is not repaired. */
-  readonly history?: LogHistory | undefined;
+  readonly maintenance?: LogMaintenance | undefined;
 }
 
 /** Checks and repairs the chosen slots of the log (WAL.md, "History"). */
-export interface LogHistory {
+export interface LogMaintenance {
   /** Like `LogStore.read()`, but it continues after damaged slots. A gap is a page of its own, without any slots. */
   scan(
     fromSlot: Slot,

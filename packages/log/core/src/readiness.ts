@@ -49,7 +49,7 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
   const { whyReplayWaits } = deps.stateManager.logKeeper;
   if (whyReplayWaits !== '') return whyReplayWaits;
   // Slot 1 holds the initial configuration. Until this replica has learned it, only the leader may know it.
-  if (node.leader === 0 || !node.history.isBootstrapped) return whyNoLeader(deps, roleReason);
+  if (node.leader === 0 || !node.configurations.isBootstrapped) return whyNoLeader(deps, roleReason);
   if (deps.serving.isStateBehindLog) return WAITING_FOR_SNAPSHOT;
   if (node.leader === identity.replicaId && !node.isEstablished)
     return 'it was just elected, and is learning what earlier leaders have committed';
@@ -73,7 +73,7 @@ function whyNoLeader(deps: ReadinessSources, roleReason: string): string {
   const duplicate = ports.transport.duplicateIdAddress ?? '';
   if (duplicate !== '')
     return `the id ${identity.replicaId} is already in use by the member that runs at ${duplicate}: start this replica with another id and a new data directory`;
-  const configuration = node.history.latest?.configuration;
+  const configuration = node.configurations.latest?.configuration;
   // Only a member hears from the leader, so any other replica knows nothing about a quorum.
   if (configuration?.members.some(({ replicaId }) => replicaId === identity.replicaId) === true)
     return sentences(roleReason, describeQuorum(deps, configuration));

@@ -189,9 +189,9 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   /** Every HOST:PORT at which a member may be, according to the log and to this replica's options. */
   memberAddresses(): string[] {
     const { neighbors, node } = this.internals;
-    const inForce = node.history.from(node.chosenThrough + 1);
+    const inForce = node.configurations.from(node.chosenThrough + 1);
     return neighbors.memberAddresses(
-      inForce.length > 0 ? inForce : node.history.all.map((each) => each.configuration),
+      inForce.length > 0 ? inForce : node.configurations.all.map((each) => each.configuration),
     );
   }
 

@@ -108,7 +108,7 @@ export class ServingStatus {
   private get localReadRefusal(): ServingRefusal | null {
     if (this.deps.options.witness) return WITNESS_REFUSAL;
     // It may never learn a configuration, for instance if it is an initial member that was removed while offline.
-    if (!this.deps.node.history.isBootstrapped)
+    if (!this.deps.node.configurations.isBootstrapped)
       return unavailable('this replica has not joined a cluster yet');
     const isDown = this.deps.killedRoles.has('learner');
     return isDown ? unavailable('the learner of this replica is down') : null;

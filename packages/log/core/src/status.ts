@@ -39,7 +39,7 @@ export function describeStatus(deps: StatusSources): LogStatus {
   const [role, reason] = roleOf(deps, phase, votes, isBootstrapped);
   const notReady = whyNotReady(deps, reason);
   const catchingUp = catchingUpReason(deps);
-  const configuration = node.history.latest?.configuration;
+  const configuration = node.configurations.latest?.configuration;
   const layout = configuration === undefined ? null : deps.sites.layoutOf(configuration);
   return {
     id: identity.replicaId,
@@ -62,7 +62,7 @@ export function describeStatus(deps: StatusSources): LogStatus {
     down: [...deps.killedRoles],
     pendingRequests: deps.requests.unanswered,
     ...(copying !== null && { copying }),
-    configurationSlot: node.history.latest?.slot ?? 0,
+    configurationSlot: node.configurations.latest?.slot ?? 0,
     level: deps.versions.current,
     ownLevel: deps.versions.supported,
     holdsUpgrade: options.holdUpgrade ?? false,
@@ -108,10 +108,10 @@ function foundingReason({ node, options }: StatusSources): string {
 }
 
 function learnerReason({ node, identity, options, service }: StatusSources): string {
-  const members = node.history.latest?.configuration.members ?? [];
+  const members = node.configurations.latest?.configuration.members ?? [];
   const listed = members.find(({ replicaId }) => replicaId === identity.replicaId);
   if (listed === undefined) {
-    if (node.history.listsMember(identity)) return 'it is not a member: it was removed';
+    if (node.configurations.listsMember(identity)) return 'it is not a member: it was removed';
     const { howToAdd } = service.hints;
     // The initial members that it was started with may be those of the past, or of the future.
     return options.initialMembers?.length
@@ -129,11 +129,11 @@ function learnerReason({ node, identity, options, service }: StatusSources): str
  * depend on a learner's vote.
  */
 function catchingUpReason({ serving, stateManager, node, identity, ports }: StatusSources): string {
-  const { history, leader } = node;
+  const { configurations, leader } = node;
   // A readmission takes effect alpha slots after it is chosen. Until then, quorums still count the lost disk.
   const isLostDisk = ({ replicaId, role, incarnation }: Member): boolean =>
     replicaId === identity.replicaId && role !== 'learner' && incarnation !== identity.incarnation;
-  if (history.from(node.chosenThrough + 1).some(({ members }) => members.some(isLostDisk)))
+  if (configurations.from(node.chosenThrough + 1).some(({ members }) => members.some(isLostDisk)))
     return 'it lost its disk, and cannot vote yet';
   if (leader === 0 || !serving.isFarBehind) return '';
   if (ports.state.appliedThrough === 0) return 'it has no data yet';

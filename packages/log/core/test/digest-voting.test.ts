@@ -27,7 +27,7 @@ test('there is a split only when every vote is in', async (t) => {
   t.equal(verdictOf(3, 'a:x', 'a:y', 'b:x'), 'split');
 });
 
-test('a replica without a hash of its contents votes only on the history', async (t) => {
+test('a replica without a hash of its contents votes only on the hash chain', async (t) => {
   t.equal(verdictOf(3, 'a:x', 'a', 'a'), 'a');
   t.equal(verdictOf(3, 'a:x', 'a:x', 'a'), 'a:x');
   t.equal(verdictOf(3, 'a:x', 'a:y', 'a'), 'contested');

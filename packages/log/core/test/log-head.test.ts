@@ -10,14 +10,14 @@ test('W2: a witness skips ahead only to a slot up to which all data voters hold 
     members: [],
     acceptQuorum: 0,
   };
-  const history = { all: [{ slot: 1, configuration }], alpha: 8 };
+  const sequence = { all: [{ slot: 1, configuration }], alpha: 8 };
   const baseSlot = (
     truncatedThrough: number,
     installedThrough: number,
     heldThrough: number,
     chosenThrough = 100,
   ): number | null =>
-    logBaseOf({ truncatedThrough, installedThrough, chosenThrough }, history, heldThrough)?.slot ?? null;
+    logBaseOf({ truncatedThrough, installedThrough, chosenThrough }, sequence, heldThrough)?.slot ?? null;
   t.equal(baseSlot(0, 0, 100), null, 'nothing is cut');
   t.equal(baseSlot(50, 0, 0), 50, 'cut behind our own state');
   t.equal(baseSlot(50, 50, 40), null, 'cut by a snapshot, and not held by all');

@@ -108,7 +108,7 @@ class Stage {
       );
     const chosenThrough = (): Slot => this.chosenThrough;
     const isEstablished = (): boolean => this.isEstablished;
-    const history = live(
+    const configurations = live(
       { latest: () => this.latest, all: () => [this.latest] },
       { from: () => [this.latest.configuration], listsMember: () => self.replicaId === 1 },
     );
@@ -122,7 +122,7 @@ class Stage {
         confirmedRound: () => ++this.rounds,
       },
       {
-        history,
+        configurations,
         propose: ({ configuration }: { configuration: Configuration }): Slot => {
           this.proposed.push(configuration);
           return this.chosenThrough + 1;

@@ -41,7 +41,7 @@ test('a witness sends the current configuration only to replicas that cannot lea
     latest?: ConfigurationAt,
   ): MembershipDependencies =>
     ({
-      node: { history: { latest }, chosenThrough: 91 },
+      node: { configurations: { latest }, chosenThrough: 91 },
       durableThrough: () => durableThrough,
       logDriver: { truncatedThrough },
     }) as MembershipDependencies;

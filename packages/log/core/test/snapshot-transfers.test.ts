@@ -17,7 +17,7 @@ function transfersOf(asked: ReplicaId[]): SnapshotTransfers {
       ports: { state: { appliedThrough: 0, createInstaller: () => ({ abort: ignore }) }, random: () => 0 },
       service: {},
       tracer: { event: ignore },
-      node: { chosenThrough: 0, history: {}, step: ignore },
+      node: { chosenThrough: 0, configurations: {}, step: ignore },
       neighbors: { ids: [1, 2] },
       traffic: {
         send: (to: ReplicaId, { type }: PeerMessage) => type === 'snapshot-fetch' && asked.push(to),

@@ -23,7 +23,7 @@ export type StorePart = 'log' | 'state';
  *     state-copied       exists while the state is a copy of a peer's, on which no majority has agreed
  *     state-contested    exists while states differ, and no majority has decided
  *     contents-contested exists while only hashes of the contents can decide that
- *     log-diverged       exists while the log has history that is not the cluster's
+ *     log-diverged       exists while the log has slots that are not the cluster's
  *     scrubbed           how far an unfinished pass of the scrubber has come
  *     log-condemned      why the next startup must quarantine everything
  *     removed            records that the replica was removed from the cluster

@@ -4,7 +4,7 @@
  *
  * In an ordinary new cluster, the initial members agree on their first configuration in slot 1. Here it is written
  * directly into each log, which starts out chosen, so Paxos phase 1 starts above it. It is in effect at once, because the
- * oldest known configuration also governs earlier slots (ConfigurationHistory.at), as after installing any snapshot.
+ * oldest known configuration also governs earlier slots (ConfigurationSequence.at), as after installing any snapshot.
  */
 import { randomBytes } from 'node:crypto';
 import {

@@ -1,5 +1,5 @@
 /**
- * The repair history of a data directory: when its log or its state (the key-value data) was found damaged and
+ * The record of the repairs of a data directory: when its log or its state (the key-value data) was found damaged and
  * replaced. It is kept in the file `repairs`, because a disk that has corrupted data may do so again.
  */
 import { StoreError } from '@kvd/storage';
@@ -35,7 +35,7 @@ export function readRepairs(disk: DirectoryDisk): readonly Repair[] {
 }
 
 /**
- * Records a repair and returns the whole history. Startup calls this before it repairs, and may crash and try again. So
+ * Records a repair and returns all repairs. Startup calls this before it repairs, and may crash and try again. So
  * a repair with the same part and reason as the last entry replaces that entry.
  */
 export function recordRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): readonly Repair[] {

@@ -51,7 +51,7 @@ export class LagTracker {
     if (state === null || !log.handle.leadership.isLeading) return null;
     const index = id === log.identity.replicaId ? state.index : this.#indexes.get(id);
     if (index === undefined) return null;
-    const { gaps } = state.metadata;
-    return Math.max(0, gaps.countThrough(state.index) - gaps.countThrough(index));
+    const { jumps } = state.metadata;
+    return Math.max(0, jumps.countThrough(state.index) - jumps.countThrough(index));
   }
 }

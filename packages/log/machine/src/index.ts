@@ -7,7 +7,7 @@ export { inspectBackup, inspectReplica, inspectSource } from './inspection/inspe
 export { replay } from './inspection/replay.js';
 export type { ReplayTarget } from './inspection/replay-plan.js';
 export type * from './inspection/results.js';
-export type { Gap, SlotSource, SourceSlot } from './inspection/source.js';
+export type { Hole, SlotSource, SourceSlot } from './inspection/source.js';
 export { readSourceEntries } from './inspection/source-entries.js';
 export { readStoredEntries } from './inspection/stored-entries.js';
 export { StoredSnapshot } from './inspection/stored-snapshot.js';

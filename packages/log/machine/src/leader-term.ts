@@ -10,9 +10,9 @@ export class LeaderTerm {
 
   /** A number that is different for each leadership, or 0 if this replica is no such leader now. */
   get current(): number {
-    const { leadership, serving } = this.log;
+    const { leadership, trust } = this.log;
     const { version, isRestoring, awaitsMigration } = this.state;
     const isUsable = version > 0 && !isRestoring && !awaitsMigration;
-    return isUsable && serving.isConfirmed && serving.refusal === null ? leadership.term : 0;
+    return isUsable && trust.mayServe ? leadership.term : 0;
   }
 }

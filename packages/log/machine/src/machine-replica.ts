@@ -102,7 +102,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     try {
       signal?.throwIfAborted();
       await state.open();
-      // Without the log that it came from, nothing shows that the machine's state is a part of the cluster's history.
+      // Without the log that it came from, nothing shows that the machine's state is a part of the cluster's lineage.
       if (options.hasLostLog === true && state.driver.index > 0) await state.driver.discard();
     } catch (error) {
       const isAboutMachine =
@@ -335,17 +335,16 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   /**
    * Why this replica's log may not be archived now, or null.
    *
-   * Rule: only a history that the other replicas have confirmed is archived (S12).
+   * Rule: only a lineage that the other replicas have confirmed is archived (S12).
    * Why: a replica that was restored from another cluster's files has chosen slots that are not this cluster's.
    */
   get whyNotArchivable(): string | null {
     const { log, mode } = this;
-    const { serving, state } = log.handle;
+    const { trust } = log.handle;
     if (mode.type !== 'running')
       return mode.type === 'witness' ? 'a witness keeps no state' : 'this replica is stopping';
-    if (!serving.isConfirmed || state.isDisputed)
-      return "the other replicas have not confirmed this replica's history";
-    return serving.refusal?.message ?? null;
+    if (!trust.mayShareLog) return "the other replicas have not confirmed this replica's history";
+    return trust.refusal?.message ?? null;
   }
 
   /** The last slot whose record is final, for recordsOf(). 0 on a witness, and once the log is closed. */
@@ -408,7 +407,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       leader,
       ready: ready && catchingUp === '' && this.failure === null,
       index: this.state?.index ?? 0,
-      firstIndex: (this.state?.metadata.gaps.positionAt(this.state.commands.firstIndex - 1) ?? 0) + 1,
+      firstIndex: (this.state?.metadata.jumps.positionAt(this.state.commands.firstIndex - 1) ?? 0) + 1,
       snapshotIndex: this.state?.snapshots.latest?.head.index ?? 0,
       snapshotError: this.state?.writer.error ?? '',
       version: this.state?.version ?? 0,
@@ -470,14 +469,14 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   /** If the snapshot is lost, or a command after it is damaged, the state in memory may be the only copy. */
   private async saveStateIfNeeded(state: MachineState): Promise<void> {
-    const { loop, slots, serving, state: logState } = this.handle;
+    const { loop, slots, serving, trust, state: logState } = this.handle;
     await state.snapshots.checkExists();
     const isNeeded = (): boolean =>
       (state.snapshots.isLost || slots.damagedThrough > state.durableThrough) &&
       state.appliedThrough > state.durableThrough &&
       state.mayCapture &&
       !serving.isStateBehindLog &&
-      serving.refusal === null &&
+      trust.refusal === null &&
       !slots.hasFailed;
     if (!isNeeded()) return;
     const deadlineMs = this.ports.steadyMs() + SAVE_STATE_MS_MAX;

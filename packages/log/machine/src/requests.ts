@@ -57,10 +57,10 @@ export function proposeHere(log: LogHandle, entry: Entry, done: () => void): voi
 }
 
 /** True if the replica knows a leader, and would soon apply a slot that is chosen now. */
-export function isCaughtUp({ leadership, serving }: LogHandle): boolean {
+export function isCaughtUp({ leadership, serving, trust }: LogHandle): boolean {
   return (
     leadership.leader !== 0 &&
-    serving.isConfirmed &&
+    trust.isConfirmed &&
     serving.readRefusal === null &&
     !serving.isFarBehind &&
     !serving.isStateBehindLog

@@ -102,7 +102,7 @@ export class VersionManager {
     const { log, state } = this;
     const { leadership } = log;
     this.isUpgrading = false;
-    this.hasChecked = leadership.isEstablished && log.serving.isConfirmed;
+    this.hasChecked = leadership.isEstablished && log.trust.isConfirmed;
     if (!leadership.isEstablished) this.ableAtTick = this.ticks;
     const { preparedVersion, preparedSlot } = state.metadata.head;
     if (preparedVersion > state.version && preparedSlot !== this.attempt.preparedSlot)

@@ -83,7 +83,7 @@ const ENTRIES = {
    */
   'stamped-group': [4, { ...groupHeader, commands, seenMs }],
   'set-id-retention': [5, { retentionMs: uint('retention') }],
-  /** A restore or a recovery writes it, alone in its slot (index-gaps.ts). Requires the capability `index-gaps`. */
+  /** A restore or a recovery writes it, alone in its slot (index-jumps.ts). Requires the capability `index-jumps`. */
   'skip-indexes': [6, { nextIndex: uint('index') }],
   /** Outcomes that an archive has missed (archive-records.ts). It changes no state. Requires the capability `agreed-outcomes`. */
   'late-outcomes': [7, { outcomes: runsCodec }],

@@ -10,7 +10,7 @@
  * responses are queued in the outbox, `out`, and carried out later.
  */
 import { compareBallots } from './ballot.js';
-import type { ConfigurationHistory } from './configuration.js';
+import type { ConfigurationSequence } from './configuration.js';
 import { invariant } from './invariant.js';
 import type { Accept, Heartbeat, Prepare, PromiseMessage } from './messages.js';
 import type { Outbox } from './outbox.js';
@@ -29,7 +29,7 @@ export class Acceptor {
 
   constructor(
     recovered: RecoveredLog,
-    private readonly history: ConfigurationHistory,
+    private readonly configurations: ConfigurationSequence,
     private readonly out: Outbox,
     private readonly pageEntries = PROMISE_PAGE_ENTRIES,
     private readonly rules: Rules = RULES,
@@ -120,7 +120,7 @@ export class Acceptor {
   private mayAcceptIn(slot: Slot): boolean {
     // Slot 1 holds the initial configuration, so it is the only slot that is voted on while none is known.
     if (slot === 1) return true;
-    return this.history.isBootstrapped && slot <= this.chosenThrough + this.history.alpha;
+    return this.configurations.isBootstrapped && slot <= this.chosenThrough + this.configurations.alpha;
   }
 
   /** The promised ballot never decreases. (S2) */

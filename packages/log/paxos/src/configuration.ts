@@ -104,7 +104,7 @@ export function trimConfigurations(list: readonly ConfigurationAt[], through: Sl
  * Everything through s - alpha is known before anything is proposed or accepted in s. So proposer and
  * acceptors agree about who votes on s.
  */
-export class ConfigurationHistory {
+export class ConfigurationSequence {
   private list: ConfigurationAt[];
 
   constructor(recovered: readonly ConfigurationAt[]) {

@@ -3,7 +3,7 @@
  * holds no protocol logic. A slot is a position in the log, and a configuration is the list of members.
  */
 import type { Acceptor } from './acceptor.js';
-import type { ConfigurationHistory } from './configuration.js';
+import type { ConfigurationSequence } from './configuration.js';
 import type { Election, Timing } from './election.js';
 import type { Learner } from './learner.js';
 import type { Digest } from './messages.js';
@@ -80,7 +80,7 @@ export interface NodeOptions {
 export interface PaxosContext {
   readonly options: NodeOptions;
   readonly rules: Rules;
-  readonly history: ConfigurationHistory;
+  readonly configurations: ConfigurationSequence;
   readonly out: Outbox;
   readonly election: Election;
   /** Null while the role is killed by chaos testing. */

@@ -1,5 +1,5 @@
 /**
- * The active leader: pipelined phase 2, no-ops for gaps, heartbeats, and read rounds (Raft: ReadIndex). It exists only
+ * The active leader: pipelined phase 2, no-ops for free slots, heartbeats, and read rounds (Raft: ReadIndex). It exists only
  * while it holds the promises of a phase-1 quorum, and proposes in a slot only what those promises allow. (Paxos Made
  * Simple, 3)
  *
@@ -120,7 +120,7 @@ export class Leadership {
     const { chosenThrough, promises } = this;
     const isPastBarrier = this.context.rules.isPastBarrier(chosenThrough, this.readBarrier);
     if (!isPastBarrier || promises.chosenThrough > chosenThrough) return false;
-    const configuration = this.context.history.at(chosenThrough + 1);
+    const configuration = this.context.configurations.at(chosenThrough + 1);
     return (
       promises.lastReported < this.nextSlot && configuration !== null && this.isPromisedBy(configuration)
     );
@@ -239,7 +239,7 @@ export class Leadership {
   pump(): ConfirmedRead[] {
     this.proposeRecoveredValues();
     // The voters of the next configuration must also promise and respond. No read is confirmed without them.
-    const configuration = this.context.history.at(this.chosenThrough + 1);
+    const configuration = this.context.configurations.at(this.chosenThrough + 1);
     if (!configuration) return [];
     this.reads.setConfiguration(configuration);
     if (this.established && this.reads.release(this.chosenThrough)) this.beginRound();
@@ -279,14 +279,14 @@ export class Leadership {
 
   /** True if a phase-2 quorum has responded since the last time one did. */
   private hasQuorumResponded(): boolean {
-    const configuration = this.context.history.at(this.chosenThrough + 1);
+    const configuration = this.context.configurations.at(this.chosenThrough + 1);
     if (!configuration || !isPhase2Quorum(configuration, this.respondedMembers)) return false;
     this.respondedMembers.clear();
     return true;
   }
 
   /**
-   * Proposes what phase 1 found, slot by slot, and a no-op in every gap. If it found nothing, one no-op is proposed, so
+   * Proposes what phase 1 found, slot by slot, and a no-op in every free slot. If it found nothing, one no-op is proposed, so
    * that a slot of our own ballot is in flight (S3, S7). No-ops also fill the slots up to the one where the latest
    * configuration takes effect (S11).
    */
@@ -311,10 +311,10 @@ export class Leadership {
    * initial member.
    */
   private mayProposeIn(slot: Slot): boolean {
-    const { history } = this.context;
-    if (slot === 1) return !history.isBootstrapped;
-    if (!history.isBootstrapped || slot > this.chosenThrough + history.alpha) return false;
-    const configuration = history.at(slot);
+    const { configurations } = this.context;
+    if (slot === 1) return !configurations.isBootstrapped;
+    if (!configurations.isBootstrapped || slot > this.chosenThrough + configurations.alpha) return false;
+    const configuration = configurations.at(slot);
     return configuration !== null && this.isPromisedBy(configuration);
   }
 
@@ -325,7 +325,7 @@ export class Leadership {
 
   /** The first slot that the latest configuration governs; 0 if that is the initial configuration. */
   private get latestConfigurationStart(): Slot {
-    const { latest, alpha } = this.context.history;
+    const { latest, alpha } = this.context.configurations;
     return latest && latest.configuration.replaces > 0 ? latest.slot + alpha : 0;
   }
 
@@ -417,7 +417,7 @@ export class Leadership {
   private hasPromised(id: ReplicaId): boolean {
     const incarnation = this.promises.votes().get(id);
     if (incarnation === undefined) return false;
-    const members = this.context.history.latest?.configuration.members ?? [];
+    const members = this.context.configurations.latest?.configuration.members ?? [];
     const listed = members.find((member) => member.replicaId === id);
     return !listed || listed.incarnation === incarnation;
   }
@@ -487,19 +487,19 @@ export class Leadership {
 
   /** The configuration whose votes count in `slot`. In slot 1, that is the proposed initial configuration itself. */
   private configurationFor(slot: Slot, value: Value): Configuration | null {
-    if (slot > 1) return this.context.rules.countedBy(this.context.history, slot);
+    if (slot > 1) return this.context.rules.countedBy(this.context.configurations, slot);
     return value.type === 'configuration' ? value.configuration : null;
   }
 
   /** The other members of the configurations that govern the next slot or later ones. */
   private peers(): readonly ReplicaId[] {
-    const { history, options } = this.context;
-    const current = history.at(this.chosenThrough + 1);
-    const latest = history.latest?.configuration;
+    const { configurations, options } = this.context;
+    const current = configurations.at(this.chosenThrough + 1);
+    const latest = configurations.latest?.configuration;
     if (this.cachedPeers?.current === current && this.cachedPeers.latest === latest)
       return this.cachedPeers.ids;
-    const memberIds = history.isBootstrapped
-      ? history.replicasFrom(this.chosenThrough + 1)
+    const memberIds = configurations.isBootstrapped
+      ? configurations.replicasFrom(this.chosenThrough + 1)
       : options.initialMembers.map((member) => member.id);
     const ids = memberIds.filter((id) => id !== this.self.replicaId);
     this.cachedPeers = { current, latest, ids };

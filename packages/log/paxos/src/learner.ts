@@ -6,12 +6,12 @@
  * Hearing that a slot is chosen is never enough: the learner must also know which value won (Paxos Made Simple, 2.3;
  * safety rule S4 in PROTOCOL.md, one value for each slot and ballot).
  *
- * `history` holds the configurations (member lists). Each takes effect `alpha` slots after its own slot. Writes and
+ * `configurations` holds the member lists. Each takes effect `alpha` slots after its own slot. Writes and
  * messages are queued in the outbox, `out`.
  */
 import type { Acceptor } from './acceptor.js';
 import { sameBallot, ZERO_BALLOT as ZERO } from './ballot.js';
-import type { ConfigurationHistory } from './configuration.js';
+import type { ConfigurationSequence } from './configuration.js';
 import type { Outbox } from './outbox.js';
 import { RetransmitTimer } from './retransmit-timer.js';
 import { RULES, type Rules } from './rules.js';
@@ -57,7 +57,7 @@ export class Learner {
 
   constructor(
     recovered: RecoveredLog,
-    private readonly history: ConfigurationHistory,
+    private readonly configurations: ConfigurationSequence,
     /** Returns null while the acceptor is down, after a log failure or in chaos testing. */
     private readonly acceptor: () => Acceptor | null,
     private readonly out: Outbox,
@@ -98,7 +98,7 @@ export class Learner {
    */
   learn(slot: Slot, value: Value, ballot: Ballot | null): void {
     // Before the cluster is bootstrapped, only slot 1 can be learned: it holds the initial configuration.
-    const slotsAheadMax = this.history.isBootstrapped ? this.history.alpha : 1;
+    const slotsAheadMax = this.configurations.isBootstrapped ? this.configurations.alpha : 1;
     if (slot <= this.chosenThrough || slot > this.chosenThrough + slotsAheadMax) return;
     if (!this.chosenOutOfOrder.has(slot)) this.chosenOutOfOrder.set(slot, { value, ballot });
     this.advance();
@@ -232,12 +232,12 @@ export class Learner {
     this.snapshotSender = from === undefined ? null : { id: from, idleTicks: 0 };
     if (slot > this.chosenThrough) {
       this.chosenThrough = slot;
-      this.history.replace(configurations, slot);
+      this.configurations.replace(configurations, slot);
       for (const bufferedSlot of this.chosenOutOfOrder.keys())
         if (bufferedSlot <= slot) this.chosenOutOfOrder.delete(bufferedSlot);
       this.acceptor()?.onChosenThrough(slot);
       this.out.persistChosenThrough(slot);
-      this.out.persistConfigurations(this.history.all);
+      this.out.persistConfigurations(this.configurations.all);
     }
     if (!keepsHistory) this.out.persistInstalled(slot);
     else if (firstUnknown <= slot)
@@ -246,7 +246,7 @@ export class Learner {
     this.advance();
   }
 
-  /** Moves `chosenThrough` over the values in `chosenOutOfOrder`, up to the first gap. */
+  /** Moves `chosenThrough` over the values in `chosenOutOfOrder`, up to the first missing slot. */
   private advance(): void {
     for (
       let next = this.chosenOutOfOrder.get(this.chosenThrough + 1);
@@ -279,12 +279,13 @@ export class Learner {
   }
 
   /**
-   * Adds a chosen configuration to the history and persists the history. A learner that was rebuilt from disk may see a
-   * configuration that is already in the history. It is written again, because the first write may have been dropped
+   * Adds a chosen configuration to the sequence, and persists that. A learner that was rebuilt from disk may see a
+   * configuration that is already in the sequence. It is written again, because the first write may have been dropped
    * after a log failure.
    */
   private recordConfiguration(slot: Slot, configuration: Configuration): void {
-    const isKnown = slot <= (this.history.latest?.slot ?? 0);
-    if (isKnown || this.history.add(slot, configuration)) this.out.persistConfigurations(this.history.all);
+    const isKnown = slot <= (this.configurations.latest?.slot ?? 0);
+    if (isKnown || this.configurations.add(slot, configuration))
+      this.out.persistConfigurations(this.configurations.all);
   }
 }

@@ -7,7 +7,7 @@
  * number has gone down, the sender's directory may have been rolled back to an older copy, and its votes are ignored.
  * Second, a prepare or probe (Raft: pre-vote) is answered only if both sender and receiver are voters.
  *
- * `chosenThrough` is Raft's commit index. `history` holds the member lists.
+ * `chosenThrough` is Raft's commit index. `configurations` holds the member lists.
  */
 import { compareBallots } from './ballot.js';
 import { chosenThroughOf, type PaxosContext } from './context.js';
@@ -216,10 +216,13 @@ export class MessageHandler {
    */
   private rejectIfNonVoter(from: Identity): boolean {
     const { chosenThrough } = this;
-    const { history } = this.context;
-    if (this.mayVote() && (!history.isBootstrapped || history.isVoterFrom(chosenThrough + 1, from)))
+    const { configurations } = this.context;
+    if (
+      this.mayVote() &&
+      (!configurations.isBootstrapped || configurations.isVoterFrom(chosenThrough + 1, from))
+    )
       return false;
-    if (history.isBootstrapped)
+    if (configurations.isBootstrapped)
       this.context.out.sendNow([from.replicaId], { type: 'chosen', entries: [], chosenThrough });
     return true;
   }
@@ -228,10 +231,10 @@ export class MessageHandler {
    * May this replica vote? Before bootstrap it may if it is an initial member that is allowed to bootstrap. (S5)
    */
   mayVote(): boolean {
-    const { acceptor, history, options } = this.context;
+    const { acceptor, configurations, options } = this.context;
     const { identity, initialMembers, mayBootstrap } = options;
-    if (history.isBootstrapped)
-      return history.isVoterFrom((acceptor?.chosenThrough ?? this.chosenThrough) + 1, identity);
+    if (configurations.isBootstrapped)
+      return configurations.isVoterFrom((acceptor?.chosenThrough ?? this.chosenThrough) + 1, identity);
     return mayBootstrap && initialMembers.some((member) => member.id === identity.replicaId);
   }
 

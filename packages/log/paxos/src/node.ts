@@ -19,7 +19,7 @@
  */
 import { Acceptor } from './acceptor.js';
 import { formatBallot, ZERO_BALLOT } from './ballot.js';
-import { ConfigurationHistory } from './configuration.js';
+import { ConfigurationSequence } from './configuration.js';
 import { chosenThroughOf, type PaxosContext, type NodeOptions } from './context.js';
 import { Election } from './election.js';
 import type { PaxosInput, Role } from './input.js';
@@ -59,7 +59,7 @@ export interface NodeStatus {
 
 export class PaxosNode {
   /** The configurations chosen so far. */
-  readonly history: ConfigurationHistory;
+  readonly configurations: ConfigurationSequence;
   readonly context: PaxosContext;
   /** Collects the effects of all roles for the next Ready. */
   private readonly out: Outbox;
@@ -78,7 +78,7 @@ export class PaxosNode {
   ) {
     this.ownWriteNumber = recovered.writeNumber;
     this.out = new Outbox(options.identity.replicaId);
-    this.history = new ConfigurationHistory(recovered.configurations);
+    this.configurations = new ConfigurationSequence(recovered.configurations);
     this.election = new Election(
       options.identity,
       options.timing,
@@ -88,7 +88,7 @@ export class PaxosNode {
     this.context = {
       options,
       rules: { ...RULES, ...options.rules },
-      history: this.history,
+      configurations: this.configurations,
       out: this.out,
       election: this.election,
       acceptor: null,
@@ -277,11 +277,11 @@ export class PaxosNode {
   }
 
   status(): NodeStatus {
-    const latest = this.history.latest?.configuration;
+    const latest = this.configurations.latest?.configuration;
     return {
       phase: this.proposer?.state.phase ?? 'idle',
       votes: this.messageHandler.mayVote(),
-      isBootstrapped: this.history.isBootstrapped,
+      isBootstrapped: this.configurations.isBootstrapped,
       leader: this.election.leader,
       ballot: formatBallot(this.context.acceptor?.promised ?? ZERO_BALLOT),
       clusterId: latest?.clusterId ?? '',
@@ -345,7 +345,7 @@ export class PaxosNode {
   restoreRole(role: Role, recovered: RecoveredLog): void {
     const { context } = this;
     if (role === 'acceptor') {
-      this.history.restore(recovered.configurations);
+      this.configurations.restore(recovered.configurations);
       context.acceptor = this.buildAcceptor(recovered);
       // `recovered` may be out of date: a killed learner may have submitted a higher chosenThrough for writing
       // (`submittedThrough`). The new acceptor must not accept values in those slots. (S4)
@@ -361,14 +361,20 @@ export class PaxosNode {
   }
 
   private buildAcceptor(recovered: RecoveredLog): Acceptor {
-    return new Acceptor(recovered, this.history, this.out, this.options.promiseEntries, this.context.rules);
+    return new Acceptor(
+      recovered,
+      this.configurations,
+      this.out,
+      this.options.promiseEntries,
+      this.context.rules,
+    );
   }
 
   private buildLearner(recovered: RecoveredLog): Learner {
-    const { history, context, out, options } = this;
+    const { configurations, context, out, options } = this;
     return new Learner(
       recovered,
-      history,
+      configurations,
       () => context.acceptor,
       out,
       options.random,
@@ -466,9 +472,10 @@ export class PaxosNode {
    */
   private keepProofOfMembership(dropConfigurations: () => void): void {
     const { identity } = this.options;
-    const wasListed = this.history.listsMember(identity);
+    const wasListed = this.configurations.listsMember(identity);
     dropConfigurations();
-    if (wasListed && !this.history.listsMember(identity)) this.context.acceptor?.ensurePromised(identity);
+    if (wasListed && !this.configurations.listsMember(identity))
+      this.context.acceptor?.ensurePromised(identity);
   }
 
   private truncate(requestedThrough: Slot): void {
@@ -476,8 +483,8 @@ export class PaxosNode {
     if (this.context.acceptor === null) return;
     // After a crash, the stored key-value state may be ahead of the log's chosenThrough.
     const through = Math.min(requestedThrough, this.chosenThrough);
-    this.history.trim(through);
-    this.out.persistConfigurations(this.history.all);
+    this.configurations.trim(through);
+    this.out.persistConfigurations(this.configurations.all);
     this.out.persistTruncation(through);
   }
 
@@ -485,8 +492,8 @@ export class PaxosNode {
    * The other replicas that may know chosen values: the members, or the initial members until a configuration is known.
    */
   private peers(): ReplicaId[] {
-    const ids = this.history.isBootstrapped
-      ? this.history.replicasFrom(this.chosenThrough + 1)
+    const ids = this.configurations.isBootstrapped
+      ? this.configurations.replicasFrom(this.chosenThrough + 1)
       : this.options.initialMembers.map((member) => member.id);
     return ids.filter((id) => id !== this.self.replicaId);
   }

@@ -69,9 +69,9 @@ export class Proposer {
    * has not heard of an existing cluster (`bootstrappedElsewhere`). (S5)
    */
   get mayLead(): boolean {
-    const { learner, history, options, rules } = this.context;
+    const { learner, configurations, options, rules } = this.context;
     if (!learner) return false;
-    const configuration = history.at(learner.chosenThrough + 1);
+    const configuration = configurations.at(learner.chosenThrough + 1);
     if (configuration) return rules.mayLead(configuration, this.self);
     const initialMember = options.initialMembers.find((member) => member.id === this.self.replicaId);
     const mayBootstrap = options.mayBootstrap && !this.context.bootstrappedElsewhere;
@@ -292,8 +292,8 @@ export class Proposer {
    * incarnations.
    */
   private isPhase1Quorum(votes: ReadonlyMap<ReplicaId, Incarnation>): boolean {
-    const { history, learner, options } = this.context;
-    const configuration = history.at((learner?.chosenThrough ?? 0) + 1);
+    const { configurations, learner, options } = this.context;
+    const configuration = configurations.at((learner?.chosenThrough ?? 0) + 1);
     if (configuration) return isPhase1Quorum(configuration, votes);
     return (
       options.initialMembers.length > 0 && options.initialMembers.every((member) => votes.has(member.id))
@@ -309,8 +309,8 @@ export class Proposer {
   }
 
   private bestSuccessor(): ReplicaId | null {
-    const { history, learner } = this.context;
-    const configuration = history.at((learner?.chosenThrough ?? 0) + 1);
+    const { configurations, learner } = this.context;
+    const configuration = configurations.at((learner?.chosenThrough ?? 0) + 1);
     let best: ReplicaId | null = null;
     for (const member of configuration?.members ?? []) {
       if (member.role !== 'voter' || member.replicaId === this.self.replicaId) continue;
@@ -327,8 +327,8 @@ export class Proposer {
   }
 
   private otherVoters(): ReplicaId[] {
-    const { history, learner, options } = this.context;
-    const configuration = history.at((learner?.chosenThrough ?? 0) + 1);
+    const { configurations, learner, options } = this.context;
+    const configuration = configurations.at((learner?.chosenThrough ?? 0) + 1);
     const ids = configuration
       ? configuration.members
           .filter((member) => isVoterOf(configuration, member))

@@ -14,7 +14,7 @@ export interface Ready {
   readonly persist: Persist | null;
   readonly send: readonly Envelope[];
   readonly sendAfterPersist: readonly Envelope[];
-  /** Newly chosen, in slot order without gaps. */
+  /** Newly chosen, in consecutive slots. */
   readonly chosen: readonly ChosenEntry[];
   /** Requests from peers for chosen values, to be served from the log. */
   readonly fetches: readonly FetchRequest[];

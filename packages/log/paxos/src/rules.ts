@@ -9,7 +9,7 @@
  * position in the log. A configuration is the list of members; it *governs* the slots in which its members vote.
  */
 import { ballotAbove, compareBallots, sameBallot } from './ballot.js';
-import { type ConfigurationHistory, isPhase1Quorum, memberOf, type Votes } from './configuration.js';
+import { type ConfigurationSequence, isPhase1Quorum, memberOf, type Votes } from './configuration.js';
 import type { Ballot, Configuration, Identity, SlotEntry, Slot } from './types.js';
 
 export interface Rules {
@@ -49,7 +49,7 @@ export interface Rules {
    *
    * Must hold: it is the one that governs the slot. (S11)
    */
-  countedBy(history: ConfigurationHistory, slot: Slot): Configuration | null;
+  countedBy(configurations: ConfigurationSequence, slot: Slot): Configuration | null;
 
   /**
    * The leader of `ballot` reports that a slot is chosen. Is `accepted`, our own entry there, the chosen value?
@@ -80,7 +80,7 @@ export const RULES: Rules = {
   mayAccept: (ballot, promised) => compareBallots(ballot, promised) >= 0,
   outweighs: (a, b) => (a.chosen === b.chosen ? compareBallots(a.ballot, b.ballot) > 0 : a.chosen),
   holdsPromises: isPhase1Quorum,
-  countedBy: (history, slot) => history.at(slot),
+  countedBy: (configurations, slot) => configurations.at(slot),
   isWhatWasChosen: (accepted, ballot) => sameBallot(accepted.ballot, ballot),
   isPastBarrier: (chosenThrough, barrier) => barrier > 0 && chosenThrough >= barrier,
   mayLead: (configuration, self) => memberOf(configuration, self)?.role === 'voter',

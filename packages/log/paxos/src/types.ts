@@ -23,7 +23,7 @@ export type Incarnation = Flavor<string, 'Incarnation'>;
 export type ClusterId = Flavor<string, 'ClusterId'>;
 
 /**
- * A replica numbers its synced log writes from 1, without gaps. Peers use the number to detect a data directory that
+ * A replica numbers its synced log writes consecutively from 1. Peers use the number to detect a data directory that
  * was rolled back (ARCHITECTURE, "The log").
  */
 export type WriteNumber = Flavor<number, 'WriteNumber'>;

@@ -1,7 +1,7 @@
 /** Tests the acceptor in isolation: what it promises, accepts, reports and rejects. (S1, S2, S3, S11) */
 import { test } from 'tap';
 import { Acceptor } from '../src/acceptor.js';
-import { ConfigurationHistory } from '../src/configuration.js';
+import { ConfigurationSequence } from '../src/configuration.js';
 import type { Message } from '../src/messages.js';
 import { Outbox } from '../src/outbox.js';
 import type { RecoveredLog, Slot } from '../src/types.js';
@@ -11,7 +11,7 @@ const IDS = [1, 2, 3];
 
 function acceptorWith(log: RecoveredLog = member(2, IDS)): { acceptor: Acceptor; out: Outbox } {
   const out = new Outbox();
-  return { acceptor: new Acceptor(log, new ConfigurationHistory(log.configurations), out), out };
+  return { acceptor: new Acceptor(log, new ConfigurationSequence(log.configurations), out), out };
 }
 
 function accept(

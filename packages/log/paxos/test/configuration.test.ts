@@ -1,7 +1,7 @@
 /** Tests quorums, whose votes count toward them, and which configuration governs a slot. (S5, S9, S11) */
 import { test } from 'tap';
 import {
-  ConfigurationHistory,
+  ConfigurationSequence,
   countVotes,
   isPhase1Quorum,
   isPhase2Quorum,
@@ -65,37 +65,37 @@ test('a witness votes', async (t) => {
   t.ok(isPhase2Quorum(on, votesOf(1, 3)));
 });
 
-function historyOf(...slots: readonly Slot[]): ConfigurationHistory {
+function sequenceOf(...slots: readonly Slot[]): ConfigurationSequence {
   const list = slots.map((slot, i): ConfigurationAt => {
     const replaces = slots[i - 1] ?? 0;
     return { slot, configuration: configuration([i + 1], { alpha: 4, replaces }) };
   });
-  return new ConfigurationHistory(list);
+  return new ConfigurationSequence(list);
 }
 
 test('S11: a configuration takes effect alpha slots after its own slot', async (t) => {
-  const history = historyOf(1, 7, 9);
-  const governing = (slot: Slot): unknown => history.at(slot)?.members[0]?.replicaId;
+  const sequence = sequenceOf(1, 7, 9);
+  const governing = (slot: Slot): unknown => sequence.at(slot)?.members[0]?.replicaId;
   t.same([2, 4, 5, 10].map(governing), [1, 1, 1, 1]);
   t.same([11, 12].map(governing), [2, 2], 'the one of slot 7 from slot 11 on');
   t.same([13, 99].map(governing), [3, 3]);
-  t.equal(new ConfigurationHistory([]).at(1), null, 'it is not known before the founding');
+  t.equal(new ConfigurationSequence([]).at(1), null, 'it is not known before the founding');
 });
 
 test('S11: a configuration that does not replace the latest one is a no-op', async (t) => {
-  const history = historyOf(1);
-  t.ok(history.add(7, configuration([2], { replaces: 1 })));
-  t.notOk(history.add(8, configuration([3], { replaces: 1 })), 'slot 7 was quicker');
-  t.ok(history.add(9, configuration([3], { replaces: 7 })));
+  const sequence = sequenceOf(1);
+  t.ok(sequence.add(7, configuration([2], { replaces: 1 })));
+  t.notOk(sequence.add(8, configuration([3], { replaces: 1 })), 'slot 7 was quicker');
+  t.ok(sequence.add(9, configuration([3], { replaces: 7 })));
   t.same(
-    history.all.map(({ slot }) => slot),
+    sequence.all.map(({ slot }) => slot),
     [1, 7, 9],
   );
-  t.throws(() => history.add(9, configuration([4], { replaces: 9 })), { message: /^S11 broken/ });
+  t.throws(() => sequence.add(9, configuration([4], { replaces: 9 })), { message: /^S11 broken/ });
 });
 
 test('S9: log truncation keeps the configuration of the next slot and those of the alpha slots before it', async (t) => {
-  const list = historyOf(1, 7, 9).all;
+  const list = sequenceOf(1, 7, 9).all;
   const kept = (through: Slot): Slot[] => trimConfigurations(list, through).map(({ slot }) => slot);
   t.same(kept(9), [1, 7, 9], 'slot 10 is governed by slot 1');
   t.same(kept(10), [7, 9], 'slot 11 by slot 7');
@@ -104,24 +104,24 @@ test('S9: log truncation keeps the configuration of the next slot and those of t
 });
 
 test('a snapshot replaces the known configurations, except later ones', async (t) => {
-  const history = historyOf(1, 7, 9);
+  const sequence = sequenceOf(1, 7, 9);
   const list = [{ slot: 8, configuration: configuration([8], { alpha: 4 }) }];
-  history.replace(list, 8);
+  sequence.replace(list, 8);
   t.same(
-    history.all.map(({ slot }) => slot),
+    sequence.all.map(({ slot }) => slot),
     [8, 9],
   );
 });
 
-test('the history reports which replicas may vote from a given slot on, and which are members of any configuration', async (t) => {
-  const history = historyOf(1, 7);
-  t.ok(history.isVoterFrom(10, identity(1)));
-  t.notOk(history.isVoterFrom(11, identity(1)), 'replaced in slot 7');
-  t.ok(history.isVoterFrom(2, identity(2)), 'for later slots');
-  t.ok(history.listsMember(identity(1)));
-  t.notOk(history.listsMember(identity(1, 1)));
-  t.same(history.replicasFrom(2), [1, 2]);
-  t.same(history.replicasFrom(11), [2]);
+test('the sequence reports which replicas may vote from a given slot on, and which are members of any configuration', async (t) => {
+  const sequence = sequenceOf(1, 7);
+  t.ok(sequence.isVoterFrom(10, identity(1)));
+  t.notOk(sequence.isVoterFrom(11, identity(1)), 'replaced in slot 7');
+  t.ok(sequence.isVoterFrom(2, identity(2)), 'for later slots');
+  t.ok(sequence.listsMember(identity(1)));
+  t.notOk(sequence.listsMember(identity(1, 1)));
+  t.same(sequence.replicasFrom(2), [1, 2]);
+  t.same(sequence.replicasFrom(11), [2]);
 });
 
 test('values are equal if their contents are', async (t) => {
@@ -170,15 +170,15 @@ test('S9: configurations dropped for a truncation that never reached the disk ar
     configuration: { ...configuration([1, 2, 3]), replaces },
   });
   const onDisk = [at(1, 0), at(10, 1), at(20, 10)];
-  const history = new ConfigurationHistory([...onDisk, at(30, 20)]);
-  history.trim(25);
-  t.ok(history.all.length < 4, 'some are dropped');
-  history.restore(onDisk);
+  const sequence = new ConfigurationSequence([...onDisk, at(30, 20)]);
+  sequence.trim(25);
+  t.ok(sequence.all.length < 4, 'some are dropped');
+  sequence.restore(onDisk);
   t.same(
-    history.all.map(({ slot }) => slot),
+    sequence.all.map(({ slot }) => slot),
     [1, 10, 20, 30],
   );
-  const installed = new ConfigurationHistory([at(50, 40)]);
+  const installed = new ConfigurationSequence([at(50, 40)]);
   installed.restore(onDisk);
   t.same(
     installed.all.map(({ slot }) => slot),

@@ -235,7 +235,7 @@ test('a configuration that was chosen during a failed write is written again', a
   replica.accept(2, changed);
   replica.write();
   replica.heartbeat(2);
-  t.equal(replica.node.history.latest?.slot, 2);
+  t.equal(replica.node.configurations.latest?.slot, 2);
   replica.node.onLogFailure();
   const log = replica.disk.recovered();
   t.equal(log.configurations.length, 1, 'that write was lost');
@@ -473,7 +473,7 @@ test('after a snapshot, truncated slots are requested from its sender for as lon
   };
   for (const [ending, end] of Object.entries(endings)) {
     const replica = new Alone();
-    const configurations = replica.node.history.all;
+    const configurations = replica.node.configurations.all;
     replica.node.step({ type: 'snapshot-installed', slot: 10, configurations, from: 3 });
     replica.heartbeat(60);
     replica.hear(1, { type: 'cut', cutThrough: 50 });
@@ -587,7 +587,7 @@ test('founding: the configuration names the incarnations that promised', async (
   cluster.wipe(2);
   cluster.restart(2);
   cluster.elect();
-  const initialConfiguration = cluster.node(1).history.latest?.configuration;
+  const initialConfiguration = cluster.node(1).configurations.latest?.configuration;
   t.same(
     initialConfiguration?.members.map(({ incarnation }) => incarnation),
     [identity(1).incarnation, identity(2, 1).incarnation, identity(3).incarnation],

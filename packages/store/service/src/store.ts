@@ -114,8 +114,8 @@ export class Store {
    * the cluster has the minimum version.
    */
   tickAsLeader(agreedMs: number): void {
-    const { leadership, serving, cluster } = this.log;
-    if (!leadership.isEstablished || !serving.isConfirmed || isBelowMinimum(cluster.version)) return;
+    const { leadership, trust, cluster } = this.log;
+    if (!leadership.isEstablished || !trust.isConfirmed || isBelowMinimum(cluster.version)) return;
     const clusterMs = leadership.clusterMs();
     this.maintenance.tick(clusterMs);
     this.journalTrimmer.tick(clusterMs);

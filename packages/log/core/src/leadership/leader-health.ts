@@ -153,7 +153,7 @@ export class SlowLeaderMonitor {
 
   private peers(): PeerHealth[] {
     const { deps, progress } = this;
-    const { configuration } = deps.node.history.latest ?? {};
+    const { configuration } = deps.node.configurations.latest ?? {};
     if (!configuration || memberOf(configuration, deps.identity) === undefined) return [];
     return configuration.members
       .filter(({ role, replicaId }) => role === 'voter' && replicaId !== progress.selfId)

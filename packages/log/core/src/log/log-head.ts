@@ -3,7 +3,7 @@
  * state, so instead of installing a snapshot it skips to the first slot that the sender's log still has (rule
  * W2 of MEMBERSHIP.md).
  */
-import type { ConfigurationAt, ConfigurationHistory, Slot } from '@kvd/paxos';
+import type { ConfigurationAt, ConfigurationSequence, Slot } from '@kvd/paxos';
 
 export interface LogBase {
   /** The log is truncated through this slot. */
@@ -24,18 +24,18 @@ export interface LogBase {
  */
 export function logBaseOf(
   log: { readonly truncatedThrough: Slot; readonly installedThrough: Slot; readonly chosenThrough: Slot },
-  history: Pick<ConfigurationHistory, 'all' | 'alpha'>,
+  sequence: Pick<ConfigurationSequence, 'all' | 'alpha'>,
   heldThrough: Slot,
 ): LogBase | null {
   const { truncatedThrough: slot, installedThrough } = log;
   const isHeldByAll =
-    slot > installedThrough || slot <= Math.min(heldThrough, log.chosenThrough - history.alpha);
+    slot > installedThrough || slot <= Math.min(heldThrough, log.chosenThrough - sequence.alpha);
   if (slot === 0 || !isHeldByAll) return null;
-  const configurations = history.all.filter((entry) => entry.slot <= slot);
+  const configurations = sequence.all.filter((entry) => entry.slot <= slot);
   const [first] = configurations;
   // The configuration that governs the next slot must be among them. A configuration takes effect `alpha` slots after
   // its own slot. The initial one (`replaces === 0`) is in effect from the start.
   const isComplete =
-    first !== undefined && (first.slot <= slot + 1 - history.alpha || first.configuration.replaces === 0);
+    first !== undefined && (first.slot <= slot + 1 - sequence.alpha || first.configuration.replaces === 0);
   return isComplete ? { slot, configurations } : null;
 }

@@ -44,7 +44,7 @@ export class LogKeeper {
         serviceTruncatesThrough: () => deps.service.truncateThrough?.() ?? 0,
         lostThrough: () => deps.repairer.lostThrough,
         divergedThrough: () => deps.trust.current.logDivergedThrough,
-        markHistory: (slot) => log.history?.markHistory(slot),
+        markHistory: (slot) => log.maintenance?.markHistory(slot),
       },
     );
   }
@@ -124,7 +124,7 @@ export class LogKeeper {
     if (lostThrough === 0) return;
     const isErasing = (this.deps.service.truncateThrough?.() ?? 0) > 0;
     // An erasure truncates them, which takes alpha further slots (S9).
-    const needed = lostThrough + (isErasing ? this.deps.node.history.alpha : 0);
+    const needed = lostThrough + (isErasing ? this.deps.node.configurations.alpha : 0);
     const { appliedThrough, durableThrough: snapshotSlot } = this.deps.ports.state;
     if (isErasing || this.truncator.historyThrough < lostThrough) this.proposeNoopsAfter(lostThrough);
     if (snapshotSlot < needed && appliedThrough >= needed && !this.deps.applier.isTakingSnapshot)
@@ -145,7 +145,7 @@ export class LogKeeper {
   /** See LogSlots. */
   proposeNoopsAfter(slot: Slot): void {
     const { node, options } = this.deps;
-    const lastSlot = slot + node.history.alpha;
+    const lastSlot = slot + node.configurations.alpha;
     while (
       node.proposedThrough < lastSlot &&
       node.proposedThrough - node.chosenThrough < options.inFlightSlots / 2 &&

@@ -10,7 +10,7 @@
  */
 import { type SlotEntry, type ReplicaId, RetransmitTimer, type Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol';
-import type { DamagedSlot, Done, LogHistory, ScannedPage } from '../ports.js';
+import type { DamagedSlot, Done, LogMaintenance, ScannedPage } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { checksumOfValue } from '../wire/log-codec.js';
 import type { MessageOf } from '../wire/peer-messages.js';
@@ -141,7 +141,7 @@ export class LogRepairer {
       done(damage === undefined ? error : errorOf(damage), []);
     };
     const repair = (error: Error): void => {
-      if (ports.log.history === undefined || logDriver.hasFailed || this.isKnownDamaged(fromSlot))
+      if (ports.log.maintenance === undefined || logDriver.hasFailed || this.isKnownDamaged(fromSlot))
         fail(error);
       // A failing disk may damage the copy too.
       else this.repair(fromSlot, (hasStored) => read(hasStored ? repair : fail));
@@ -194,8 +194,8 @@ export class LogRepairer {
 
   onRequest(from: ReplicaId, { fromSlot, throughSlot }: MessageOf<'repair-request'>): void {
     const { logDriver, traffic, ports, isDisputed } = this.deps;
-    const { history } = ports.log;
-    if (history === undefined || logDriver.hasFailed || this.serving.has(from) || isDisputed()) return;
+    const { maintenance } = ports.log;
+    if (maintenance === undefined || logDriver.hasFailed || this.serving.has(from) || isDisputed()) return;
     const reply = (through: Slot, entries: readonly SlotEntry[]): void => {
       const copies = entries.map((entry) => ({ entry, checksum: checksumOfValue(entry.value) }));
       traffic.send(from, { type: 'repair-reply', fromSlot, throughSlot: through, copies });
@@ -203,7 +203,7 @@ export class LogRepairer {
     if (fromSlot <= logDriver.deletedThrough) return reply(logDriver.deletedThrough, []);
     if (fromSlot > logDriver.chosenThrough) return reply(throughSlot, []);
     this.serving.add(from);
-    history.scan(fromSlot, this.endOfPage(fromSlot, throughSlot), PAGE_BYTES_MAX, (error, page) => {
+    maintenance.scan(fromSlot, this.endOfPage(fromSlot, throughSlot), PAGE_BYTES_MAX, (error, page) => {
       this.serving.delete(from);
       if (error !== null || page.throughSlot < fromSlot || this.deps.isStopped()) return;
       reply(page.throughSlot, page.entries);
@@ -244,8 +244,8 @@ export class LogRepairer {
     );
   }
 
-  private get history(): LogHistory {
-    return this.deps.ports.log.history as LogHistory;
+  private get maintenance(): LogMaintenance {
+    return this.deps.ports.log.maintenance as LogMaintenance;
   }
 
   private onDamageFound(slot: Slot): void {
@@ -321,7 +321,7 @@ export class LogRepairer {
     earlier: readonly DamagedSlot[],
     done: Done<Pick<ScannedPage, 'throughSlot' | 'damaged'>>,
   ): void {
-    this.history.scan(fromSlot, this.endOfPage(fromSlot, limit), PAGE_BYTES_MAX, (error, page) => {
+    this.maintenance.scan(fromSlot, this.endOfPage(fromSlot, limit), PAGE_BYTES_MAX, (error, page) => {
       if (error !== null) return done(error, { throughSlot: fromSlot - 1, damaged: [] });
       const { throughSlot, segmentThrough = throughSlot } = page;
       const damaged = [...earlier, ...page.damaged];
@@ -335,7 +335,7 @@ export class LogRepairer {
   store(copies: readonly SlotEntry[], reason: string, done: (hasStored: boolean) => void): void {
     const { tracer, ports } = this.deps;
     const sorted = copies.toSorted((a, b) => a.slot - b.slot);
-    this.history.repair(sorted, (error) => {
+    this.maintenance.repair(sorted, (error) => {
       if (error !== null) tracer.event('warn', 'log-repair-failed', { reason: error.message });
       else if (!this.deps.isStopped()) {
         tracer.event('info', 'log-repaired', { slot: sorted[0]?.slot, slots: sorted.length });
@@ -379,7 +379,7 @@ export class LogRepairer {
   ): void {
     const { identity, node, toTicks, onLost } = this.deps;
     if (throughSlot < fromSlot) return;
-    const members = node.history.latest?.configuration.members ?? [];
+    const members = node.configurations.latest?.configuration.members ?? [];
     const isRefused =
       answered !== null &&
       members.every(({ replicaId }) => replicaId === identity.replicaId || answered.includes(replicaId));

@@ -110,7 +110,7 @@ export class LogTruncator {
   historyBound(): Slot {
     const { chosenThrough } = this.driver;
     const quorumThrough = Math.max(
-      chosenThrough - this.node.history.alpha,
+      chosenThrough - this.node.configurations.alpha,
       this.handler.quorumDurableThrough(),
     );
     return Math.min(chosenThrough, quorumThrough, this.witnessBound());
@@ -140,7 +140,7 @@ export class LogTruncator {
    */
   private safeThrough(): Slot {
     return Math.min(
-      this.state.durableThrough - this.node.history.alpha,
+      this.state.durableThrough - this.node.configurations.alpha,
       this.witnessBound(),
       this.handler.snapshotNeedsFrom() - 1,
     );
@@ -164,7 +164,7 @@ export class LogTruncator {
    * only remaining copy of a value. This applies until the slots that a witness voted on are truncated.
    */
   witnessBound(): Slot {
-    const isBound = this.node.history.all.some(({ configuration }) => hasWitness(configuration));
+    const isBound = this.node.configurations.all.some(({ configuration }) => hasWitness(configuration));
     return isBound ? this.handler.heldThrough() : Number.POSITIVE_INFINITY;
   }
 }

@@ -8,7 +8,7 @@
  */
 import type { Slot } from '@kvd/paxos';
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
-import type { DamagedSlot, LogHistory } from '../ports.js';
+import type { DamagedSlot, LogMaintenance } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { LogRepairer } from './log-repairer.js';
 
@@ -98,14 +98,14 @@ export class Scrubber {
 
   private step(pass: Pass, size: typeof IDLE_STEP): void {
     const { ports, logDriver, service } = this.deps;
-    const { history } = ports.log;
+    const { maintenance } = ports.log;
     pass.scrubbedThrough = Math.max(pass.scrubbedThrough, logDriver.deletedThrough);
-    const isLogDone = history === undefined || pass.scrubbedThrough >= pass.throughSlot;
+    const isLogDone = maintenance === undefined || pass.scrubbedThrough >= pass.throughSlot;
     if (isLogDone && pass.isServiceDone) return this.endPass(pass);
     const isServiceTurn = isLogDone || (pass.isServiceNext && !pass.isServiceDone);
     pass.isServiceNext = !isServiceTurn;
     this.isStepping = true;
-    if (!isServiceTurn) return this.scrubLog(history, pass, size);
+    if (!isServiceTurn) return this.scrubLog(maintenance, pass, size);
     service.scrub?.(pass.resumedAfter, (isFinished) => {
       this.isStepping = false;
       pass.isServiceDone = isFinished;
@@ -119,20 +119,20 @@ export class Scrubber {
     if (resumedAfter > 0) this.scrubSoon();
   }
 
-  private scrubLog(history: LogHistory, pass: Pass, size: typeof IDLE_STEP): void {
+  private scrubLog(maintenance: LogMaintenance, pass: Pass, size: typeof IDLE_STEP): void {
     const fromSlot = pass.scrubbedThrough + 1;
     const throughSlot = Math.min(pass.throughSlot, fromSlot + size.slots - 1);
     const end = (slot: Slot): void => {
       pass.scrubbedThrough = slot;
       this.isStepping = false;
     };
-    history.scan(
+    maintenance.scan(
       fromSlot,
       throughSlot,
       size.bytes,
       (error, page) => {
         if (this.deps.isStopped()) return;
-        if (error === null) return this.repair(history, page.damaged, () => end(page.throughSlot));
+        if (error === null) return this.repair(maintenance, page.damaged, () => end(page.throughSlot));
         this.deps.tracer.event('error', 'log-read-failed', { error: error.message });
         end(throughSlot);
       },
@@ -141,14 +141,14 @@ export class Scrubber {
   }
 
   /** The page cache may still have what the disk has lost. The peers are asked for the rest. */
-  private repair(history: LogHistory, found: readonly DamagedSlot[], done: () => void): void {
+  private repair(maintenance: LogMaintenance, found: readonly DamagedSlot[], done: () => void): void {
     const { repairer, tracer, isStopped } = this.deps;
     const damaged = found.filter(({ slot }) => !repairer.isKnownDamaged(slot));
     const [first] = damaged;
     if (first === undefined) return done();
     const slots = new Set(damaged.map(({ slot }) => slot));
     const askPeers = (): void => repairer.repair(first.slot, done);
-    history.scan(first.slot, Math.max(...slots), PAGE_BYTES_MAX, (error, page) => {
+    maintenance.scan(first.slot, Math.max(...slots), PAGE_BYTES_MAX, (error, page) => {
       if (isStopped()) return;
       const cached = error === null ? page.entries.filter(({ slot }) => slots.has(slot)) : [];
       if (cached.length === 0) return askPeers();

@@ -126,7 +126,7 @@ export class MembershipManager {
     // Only members are asked for promises, so a promise on disk proves that this replica was a member.
     const { promised } = deps.ports.log.recovered;
     this.wasEverMember =
-      this.node.history.listsMember(deps.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
+      this.node.configurations.listsMember(deps.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
   }
 
   /**
@@ -146,9 +146,11 @@ export class MembershipManager {
     const { node, identity } = this.deps;
     this.ticks += 1;
     this.witnessGuard.tick();
-    this.wasEverMember ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
+    this.wasEverMember ||= node.configurations.all.some(({ configuration }) =>
+      memberOf(configuration, identity),
+    );
     this.progress.tick();
-    for (const { incarnation } of node.history.latest?.configuration.members ?? [])
+    for (const { incarnation } of node.configurations.latest?.configuration.members ?? [])
       this.pastAndPresentMembers.add(incarnation);
     if (!this.isDone) this.lastChangingTick = this.ticks;
     this.transfer.tick();
@@ -208,8 +210,8 @@ export class MembershipManager {
   /** Called when a leader reports that this replica was removed. Stops the replica, if its own log confirms that. */
   onDismissed({ slot, incarnation }: MessageOf<'dismissed'>): void {
     const { identity } = this.deps;
-    const { chosenThrough, history } = this.node;
-    const { latest } = history;
+    const { chosenThrough, configurations } = this.node;
+    const { latest } = configurations;
     const isListed = latest !== undefined && memberOf(latest.configuration, identity) !== undefined;
     // Trust our latest configuration only once we know all slots up to where the one in `slot` takes effect. Until then
     // we may still learn of a later configuration that lists us again.
@@ -236,7 +238,7 @@ export class MembershipManager {
     const { proposed } = this;
     if (proposed === null || slot < proposed.slot) return;
     this.proposed = null;
-    const { latest } = this.node.history;
+    const { latest } = this.node.configurations;
     const wasChosen =
       latest?.slot === proposed.slot && sameConfiguration(latest.configuration, proposed.configuration);
     this.tracer.event('info', wasChosen ? 'members-changed' : 'members-change-overtaken', {
@@ -260,14 +262,14 @@ export class MembershipManager {
 
   /** True if the latest change is complete. The removed replicas may then stop. */
   get isDone(): boolean {
-    const { latest } = this.node.history;
+    const { latest } = this.node.configurations;
     // `replaces` is the slot of the previous configuration. It is 0 in the initial one, which is not a change.
     return latest !== undefined && (latest.configuration.replaces === 0 || this.doneSlot === latest.slot);
   }
 
   /** True if the voters of the latest configuration choose the next slot. */
   get isInForce(): boolean {
-    const { latest } = this.node.history;
+    const { latest } = this.node.configurations;
     if (!latest) return false;
     const { configuration, slot } = latest;
     return configuration.replaces === 0 || this.node.chosenThrough + 1 >= slot + configuration.alpha;
@@ -289,7 +291,7 @@ export class MembershipManager {
     if (node.confirmedRound > this.lastCheckedRound) this.dismissNonMembers();
     this.lastCheckedRound = node.confirmedRound;
     if (this.proposed !== null || !this.isDone || !node.canPropose) return;
-    const { latest } = node.history;
+    const { latest } = node.configurations;
     // Requests wait for the minimum version, so it comes before any other change.
     if (latest && isBelowMinimum(clusterVersionOf(latest.configuration)) && this.raiseClusterVersion(latest))
       return;
@@ -317,7 +319,7 @@ export class MembershipManager {
    *   configuration may lose.
    */
   private checkChangeDone(): void {
-    const { latest } = this.node.history;
+    const { latest } = this.node.configurations;
     if (!latest || this.isDone || !this.isInForce) return;
     const lastSlotOfOldVoters = latest.slot + latest.configuration.alpha - 1;
     const caughtUpVoters = new Map<ReplicaId, Incarnation>();
@@ -344,7 +346,7 @@ export class MembershipManager {
 
   /** Tells connected replicas that are no longer members to stop. */
   private dismissNonMembers(): void {
-    const { latest } = this.node.history;
+    const { latest } = this.node.configurations;
     if (!latest || !this.isDone) return;
     for (const { identity } of this.deps.neighbors.nonMembers(latest.configuration)) {
       const listedMember = latest.configuration.members.find(
@@ -438,7 +440,7 @@ export class MembershipManager {
 
   /** Makes at most one change that needs no request. */
   private makeAutomaticChange(): void {
-    const { latest } = this.node.history;
+    const { latest } = this.node.configurations;
     if (!latest) return;
     const { members } = latest.configuration;
     this.waitReasons.clear();
@@ -548,7 +550,7 @@ export class MembershipManager {
   }
 
   private proposeAutomatic(members: readonly Member[], what: string): boolean {
-    const { latest } = this.node.history;
+    const { latest } = this.node.configurations;
     if (!latest) return false;
     const next = nextConfiguration(latest, members);
     const reason = whyInvalid(next);
@@ -622,7 +624,7 @@ export class MembershipManager {
   private buildReport(): ProgressReport {
     const { deps, node } = this;
     const { logDriver, neighbors, options } = deps;
-    const latest = node.history.latest?.configuration;
+    const latest = node.configurations.latest?.configuration;
     // A learner has caught up only when its state has, which may be much slower than its log.
     const isLearner = latest !== undefined && memberOf(latest, deps.identity)?.role === 'learner';
     return {
@@ -633,7 +635,7 @@ export class MembershipManager {
       ),
       heldThrough: node.isEstablished ? this.heldThrough : 0,
       // The slot of the latest configuration whose voters `heldThrough` takes into account.
-      heldSlot: node.history.latest?.slot ?? 0,
+      heldSlot: node.configurations.latest?.slot ?? 0,
       // The latency of a synced write. Null means that this replica cannot write, and so cannot vote.
       slowMs: logDriver.isWritable && !deps.isDiskFull() ? Math.round(deps.slowMs()) : null,
       witness: options.witness ?? false,
@@ -645,7 +647,7 @@ export class MembershipManager {
   /** Answers a member list request or a dry run. */
   private handleQuery(pending: PendingRequest, query: MembersQuery): void {
     // This also happens without an election, while the voters of a new configuration have yet to promise.
-    if (!this.node.history.latest || !this.node.isEstablished)
+    if (!this.node.configurations.latest || !this.node.isEstablished)
       return this.deps.retryRequest(pending, 'the leader was only just elected; try again');
     if (query.change === null) return this.reply(pending, null, '');
     const plan = this.plan(query.change);

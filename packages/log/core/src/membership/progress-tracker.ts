@@ -80,7 +80,7 @@ export class ProgressTracker {
 
   /** The latest configuration. Must only be read on a replica that has one. */
   get latest(): ConfigurationAt {
-    const { latest } = this.node.history;
+    const { latest } = this.node.configurations;
     if (!latest) throw new Error('cannot read the members: no configuration is known yet');
     return latest;
   }
@@ -91,7 +91,7 @@ export class ProgressTracker {
 
   /** The configurations that govern the slots from the next one on, ascending. */
   get configurations(): readonly Configuration[] {
-    return this.node.history.from(this.node.chosenThrough + 1);
+    return this.node.configurations.from(this.node.chosenThrough + 1);
   }
 
   private isSelf({ incarnation }: Identity): boolean {
@@ -165,7 +165,7 @@ export class ProgressTracker {
    */
   get successor(): ReplicaId | null {
     const { sites } = this.deps;
-    const voters = (this.node.history.latest?.configuration.members ?? []).filter(
+    const voters = (this.node.configurations.latest?.configuration.members ?? []).filter(
       (member) => member.role === 'voter' && !this.isSelf(member) && this.whyCannotVote(member) === '',
     );
     const latencyOf = (member: Member): number => this.reports.freshReportOf(member)?.slowMs ?? 0;
@@ -190,7 +190,7 @@ export class ProgressTracker {
 
   nonMembersWithId(id: ReplicaId): NonMember[] {
     return this.deps.neighbors
-      .nonMembers(this.node.history.latest?.configuration)
+      .nonMembers(this.node.configurations.latest?.configuration)
       .filter(({ identity }) => identity.replicaId === id)
       .map(({ identity, address }) => ({
         identity,

@@ -20,7 +20,7 @@ export function referralFor(
   deps: Pick<MembershipDependencies, 'node' | 'logDriver' | 'durableThrough'>,
 ): Chosen | null {
   const { node, logDriver } = deps;
-  const { latest } = node.history;
+  const { latest } = node.configurations;
   if (!latest || latest.slot > deps.durableThrough()) return null;
   const { slot, configuration } = latest;
   if (durableThrough >= Math.min(slot, logDriver.truncatedThrough)) return null;

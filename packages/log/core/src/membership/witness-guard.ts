@@ -56,7 +56,7 @@ export class WitnessGuard {
    */
   get heldThrough(): Slot {
     let { through } = this.bound;
-    for (const { slot, configuration } of this.node.history.all)
+    for (const { slot, configuration } of this.node.configurations.all)
       if (slot > this.bound.slot) through = Math.min(through, slot - configuration.alpha);
     return Math.max(0, through);
   }
@@ -87,7 +87,7 @@ export class WitnessGuard {
         if (member.role === 'voter')
           lowestDurable = Math.min(lowestDurable, this.progress.durableThrough(member) ?? 0);
     if (lowestDurable !== Number.POSITIVE_INFINITY)
-      this.mergeBound({ through: lowestDurable, slot: this.node.history.latest?.slot ?? 0 });
+      this.mergeBound({ through: lowestDurable, slot: this.node.configurations.latest?.slot ?? 0 });
   }
 
   /**

@@ -39,7 +39,7 @@ import {
   type Ballot,
   type Configuration,
   type ConfigurationAt,
-  ConfigurationHistory,
+  ConfigurationSequence,
   compareBallots,
   type Identity,
   isVoterOf,
@@ -131,7 +131,7 @@ class SurvivorLogAnalyzer {
   /** Configurations accepted above knownThrough. */
   private readonly proposed: ConfigurationAt[] = [];
   private readonly configurations: readonly ConfigurationAt[];
-  private readonly history: ConfigurationHistory;
+  private readonly sequence: ConfigurationSequence;
 
   constructor(private readonly logs: readonly SurvivorLog[]) {
     this.knownThrough = Math.max(0, ...logs.map((log) => log.knownThrough));
@@ -139,7 +139,7 @@ class SurvivorLogAnalyzer {
     for (const holder of logs) for (const entry of holder.accepted) this.addEntry(holder, entry);
     this.lastHeld = [...this.held.keys()].reduce((a, b) => Math.max(a, b), this.knownThrough);
     this.configurations = this.knownConfigurations();
-    this.history = new ConfigurationHistory(this.configurations);
+    this.sequence = new ConfigurationSequence(this.configurations);
   }
 
   analyze(): LogAnalysis {
@@ -196,7 +196,7 @@ class SurvivorLogAnalyzer {
 
   private verdictOf(slot: Slot): Omit<SlotVerdict, 'acknowledged'> {
     const entry = this.entryToKeep(slot);
-    const configuration = this.history.at(slot);
+    const configuration = this.sequence.at(slot);
     // Only up to K + alpha is the slot's configuration certain (rule 6).
     const isConfigurationCertain = configuration !== null && slot <= this.knownThrough + configuration.alpha;
     const unseen = this.mayBeUnseen(slot, entry?.ballot ?? ZERO_BALLOT);
@@ -242,7 +242,7 @@ class SurvivorLogAnalyzer {
     // A damaged log says that the slot is chosen, but nobody has the value.
     if (slot <= this.claimedThrough && this.heldIn(slot).length === 0) return true;
     // No configuration is known at all, so nothing can be ruled out.
-    if (!this.history.isBootstrapped) return true;
+    if (!this.sequence.isBootstrapped) return true;
     return this.possibleConfigurations(slot).some((configuration) => {
       const lost = this.lostVoterCount(configuration);
       if (lost < phase2Size(configuration)) return false;
@@ -258,8 +258,8 @@ class SurvivorLogAnalyzer {
    * they are chosen.
    */
   private possibleConfigurations(slot: Slot): Configuration[] {
-    const known = this.history.at(slot);
-    const lastEffectiveSlot = slot - this.history.alpha;
+    const known = this.sequence.at(slot);
+    const lastEffectiveSlot = slot - this.sequence.alpha;
     const proposed = this.proposed
       .filter((configurationAt) => configurationAt.slot <= lastEffectiveSlot)
       .map((configurationAt) => configurationAt.configuration);
@@ -273,7 +273,7 @@ class SurvivorLogAnalyzer {
     let first: Slot | null = null;
     let last: Slot = 0;
     // Beyond this slot, the verdicts no longer change.
-    const horizon = Math.max(this.lastHeld, this.claimedThrough) + this.history.alpha + 1;
+    const horizon = Math.max(this.lastHeld, this.claimedThrough) + this.sequence.alpha + 1;
     for (let slot = this.knownThrough + 1; slot <= horizon; slot += 1) {
       const isOnlyClaimed = slot > this.lastHeld && slot <= this.claimedThrough;
       const slotVerdict = slots[slot - this.knownThrough - 1] ?? this.verdictOf(slot);

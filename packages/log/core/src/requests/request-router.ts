@@ -116,7 +116,7 @@ export class RequestRouter {
     const { versions } = this.deps;
     if (isMembersRequest(pending.request)) return false;
     // A leader may have yet to learn the first configuration, which an older release may have proposed.
-    if (!versions.isBelowMinimum) return this.node.isLeading && !this.node.history.isBootstrapped;
+    if (!versions.isBelowMinimum) return this.node.isLeading && !this.node.configurations.isBootstrapped;
     pending.waitReason = versions.belowMinimumReason;
     return true;
   }

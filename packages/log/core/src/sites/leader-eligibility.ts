@@ -54,7 +54,7 @@ export class LeaderEligibility {
   canLead({ incarnation }: Identity): boolean {
     const { identity, node, neighbors, canLead } = this.deps;
     if (incarnation !== identity.incarnation) return !this.ineligibleUntilTick.has(incarnation);
-    const configuration = node.history.latest?.configuration;
+    const configuration = node.configurations.latest?.configuration;
     const peers = neighbors.all.map((neighbor) => neighbor.identity);
     return canLead() && configuration !== undefined && reachesQuorums(configuration, identity, peers);
   }
@@ -73,7 +73,7 @@ export class LeaderEligibility {
 
   private notifyPeers(): void {
     const { identity, node, neighbors, traffic } = this.deps;
-    const configuration = node.history.latest?.configuration;
+    const configuration = node.configurations.latest?.configuration;
     const isVoter = configuration !== undefined && memberOf(configuration, identity)?.role === 'voter';
     if (!isVoter) return;
     this.nextNoticeTick = this.ticks + this.intervalTicks;

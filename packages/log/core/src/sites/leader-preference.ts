@@ -132,7 +132,7 @@ export class LeaderPreference {
 
   /** The members that could lead. */
   private get voters(): readonly Member[] {
-    const members = this.deps.node.history.latest?.configuration.members ?? [];
+    const members = this.deps.node.configurations.latest?.configuration.members ?? [];
     return members.filter(({ role }) => role === 'voter');
   }
 

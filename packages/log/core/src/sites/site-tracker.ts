@@ -158,7 +158,7 @@ export class SiteTracker {
   }
 
   private get placement(): Placement | undefined {
-    return this.deps.node.history.latest?.configuration.placement;
+    return this.deps.node.configurations.latest?.configuration.placement;
   }
 
   private pingAll(nowMs: number): void {
@@ -204,7 +204,7 @@ export class SiteTracker {
   /** The round trip to the farthest member of the nearest phase-2 quorum, or 0 if that is unknown. */
   private quorumRoundTripMs(): number {
     const { node, identity } = this.deps;
-    const configuration = node.history.latest?.configuration;
+    const configuration = node.configurations.latest?.configuration;
     if (configuration === undefined || this.peers.size === 0) return 0;
     const roundTrips = configuration.members
       .filter(({ role }) => role !== 'learner')

@@ -57,7 +57,7 @@ export class FreshnessProver {
   }
 
   private get configuration(): Configuration | null {
-    return this.node.history.at(this.node.chosenThrough + 1);
+    return this.node.configurations.at(this.node.chosenThrough + 1);
   }
 
   private sendProofs(isDue: (waiting: WaitingRequest) => boolean): void {

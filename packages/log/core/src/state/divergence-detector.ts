@@ -264,7 +264,7 @@ export class DivergenceDetector {
 
   private get voters(): readonly Member[] {
     const { node } = this.deps;
-    const configuration = node.history.at(node.chosenThrough + 1);
+    const configuration = node.configurations.at(node.chosenThrough + 1);
     return configuration === null ? [] : votersOf(configuration);
   }
 }

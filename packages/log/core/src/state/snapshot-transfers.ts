@@ -139,7 +139,11 @@ export class SnapshotTransfers {
    * configurations that apply there (log-head.ts). The witness skips to that slot. (Rule W2 of MEMBERSHIP.md)
    */
   sendLogBase(to: ReplicaId): void {
-    const base = logBaseOf(this.deps.logDriver, this.deps.node.history, this.deps.membership.heldThrough);
+    const base = logBaseOf(
+      this.deps.logDriver,
+      this.deps.node.configurations,
+      this.deps.membership.heldThrough,
+    );
     if (base === null) this.deps.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
     else {
       const singleChunk = {
@@ -182,7 +186,7 @@ export class SnapshotTransfers {
    * connected.
    */
   randomPeerWithState(except?: ReplicaId): ReplicaId | null {
-    const members = this.deps.node.history.latest?.configuration.members ?? [];
+    const members = this.deps.node.configurations.latest?.configuration.members ?? [];
     const nonWitnesses = this.deps.neighbors.ids.filter(
       (id) => members.find(({ replicaId }) => replicaId === id)?.role !== 'witness',
     );

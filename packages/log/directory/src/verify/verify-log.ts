@@ -45,7 +45,7 @@ interface Tally {
 }
 
 /**
- * Checks that the commit records have no gaps and reach `acknowledged`, and that every record that a commit record owns
+ * Checks that the commit records are consecutive and reach `acknowledged`, and that every record that a commit record owns
  * is present and intact. Errors: StoreError damaged, with the reason.
  */
 export function verifyLog(

@@ -24,8 +24,8 @@ export class ObservedLog implements LogStore {
     return this.#log.recovered;
   }
 
-  get history(): LogStore['history'] {
-    return this.#log.history;
+  get maintenance(): LogStore['maintenance'] {
+    return this.#log.maintenance;
   }
 
   write(batch: Persist, done: Done<number>): void {

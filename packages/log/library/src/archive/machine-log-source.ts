@@ -39,7 +39,7 @@ export class MachineLogSource implements LogSource {
       this.#checkpoint = {
         slot,
         revision: commands.lastIndex,
-        stateHash: metadata.history?.toString() ?? '',
+        stateHash: metadata.chain?.toString() ?? '',
       };
     // Left alone, a follower defers applying slots, and a log records them as chosen only with its next write.
     if (slot < slots.chosenThrough || slots.durableChosenThrough < slot) {

@@ -12,7 +12,7 @@ import {
   readSegment,
   type SegmentName,
 } from '@kvd/archive';
-import { type Gap, type SlotSource, type SourceSlot, StoredSnapshot } from '@kvd/machine';
+import { type Hole, type SlotSource, type SourceSlot, StoredSnapshot } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
 import { ARCHIVED_LOG } from '../archive/archived-log.js';
@@ -28,7 +28,7 @@ export class ArchiveSource implements SlotSource {
   readonly clusterId: string;
   /** True once a read has needed a file that the retention has deleted. */
   hasExpiredFiles = false;
-  /** What is wrong with the segments that were read. Damage after a segment's last slot is no gap. */
+  /** What is wrong with the segments that were read. Damage after a segment's last slot is no hole. */
   readonly damage = new Set<string>();
 
   /** @throws KvdError KVD_BAD_REQUEST, KVD_WRONG_CLUSTER, KVD_STORAGE; an error of the file system */
@@ -68,7 +68,7 @@ export class ArchiveSource implements SlotSource {
         : null;
   }
 
-  async *slots(fromSlot: number, throughSlot: number): AsyncGenerator<SourceSlot | Gap> {
+  async *slots(fromSlot: number, throughSlot: number): AsyncGenerator<SourceSlot | Hole> {
     let isListingFresh = false;
     for (let next = fromSlot; next <= throughSlot;) {
       const start = next;
@@ -88,9 +88,9 @@ export class ArchiveSource implements SlotSource {
       if (next > throughSlot) return;
       // A listing that is made while segments are merged may lack both the old and the new ones.
       if (isListingFresh && next === start) {
-        const gap = await this.gapAt(next, throughSlot);
-        yield gap;
-        next = gap.throughSlot + 1;
+        const hole = await this.holeAt(next, throughSlot);
+        yield hole;
+        next = hole.throughSlot + 1;
       } else {
         ({ segments: this.segments } = await this.directory.list());
         isListingFresh = true;
@@ -102,7 +102,7 @@ export class ArchiveSource implements SlotSource {
     segment: SegmentName,
     fromSlot: number,
     throughSlot: number,
-  ): AsyncGenerator<SourceSlot | Gap> {
+  ): AsyncGenerator<SourceSlot | Hole> {
     let next = fromSlot;
     try {
       for await (const item of readSegment(this.directory, segment)) {
@@ -121,7 +121,7 @@ export class ArchiveSource implements SlotSource {
     }
   }
 
-  private async gapAt(slot: number, throughSlot: number): Promise<Gap> {
+  private async holeAt(slot: number, throughSlot: number): Promise<Hole> {
     const last = Math.min(
       throughSlot,
       (this.segments.find(({ first }) => first > slot)?.first ?? Number.POSITIVE_INFINITY) - 1,

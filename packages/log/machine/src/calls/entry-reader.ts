@@ -8,7 +8,7 @@ import { checkOptionNames, decodeAs, KvdError, messageOf, PAGE_BYTES_MAX, withCa
 import { decodeValue } from '@kvd/protocol/machine';
 import type { EntriesOptions, LogEntry, UncertainLogEntry } from '../api.js';
 import type { ApplyContext } from '../machine.js';
-import { foreignPositionError } from '../state/index-gaps.js';
+import { foreignPositionError } from '../state/index-jumps.js';
 import { type AppliedSlot, lackingIn, withOutcomesFrom } from '../state/index-records.js';
 import { ALL, type IndexRange, IndexSet } from '../state/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
@@ -74,21 +74,21 @@ export class EntryReader {
     check();
     let mustBeginAtFirst = from === undefined;
     if (mustBeginAtFirst) await waitFor(() => !this.isBeginningPending);
-    const afterGap = (index: number): number =>
-      mustBeginAtFirst ? state.metadata.gaps.begin(index) : state.metadata.gaps.resume(index);
+    const afterJump = (index: number): number =>
+      mustBeginAtFirst ? state.metadata.jumps.begin(index) : state.metadata.jumps.resume(index);
     if (from !== undefined) await this.refuseForeignPosition(from, follow, signal, waitFor);
-    let next = afterGap(from ?? commands.firstIndex);
+    let next = afterJump(from ?? commands.firstIndex);
     /** The peers have been asked for the outcomes before this index. */
     let askedTo = 0;
     while (next <= lastIndex) {
-      // A replica that has just joined learns of a gap with its first snapshot.
+      // A replica that has just joined learns of a jump with its first snapshot.
       await waitFor(
         () =>
-          (!mustBeginAtFirst && state.metadata.gaps.isLost(next)) ||
-          (next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed)),
+          (!mustBeginAtFirst && state.metadata.jumps.isLost(next)) ||
+          (next <= commands.lastIndex && (!follow || this.log.trust.isConfirmed)),
       );
       check();
-      next = afterGap(next);
+      next = afterJump(next);
       const batches = await this.readBatches(next, mustBeginAtFirst, waitFor).finally(check);
       if (mustBeginAtFirst && batches.length === 0) next = commands.firstIndex;
       else mustBeginAtFirst = false;
@@ -126,7 +126,7 @@ export class EntryReader {
     for (const { call } of this.waiters) call.check(nowMs, 'KVD_TIMEOUT', 'a command');
   }
 
-  /** What the readers have delivered may not be the history of the other replicas. */
+  /** What the readers have delivered may not be the lineage of the other replicas. */
   onDiverged(reason: string): void {
     this.epoch.failure = new KvdError('KVD_STATE_DIVERGED', `${reason}; read at another replica`);
     for (const { call } of this.waiters) call.reject(this.epoch.failure);
@@ -145,7 +145,7 @@ export class EntryReader {
 
   /**
    * A position beyond this replica's last command is either one that it has yet to reach, or one of a lost cluster whose clock
-   * was ahead (index-gaps.ts). A linearizable read tells which. Without a quorum, only a reader that follows the log keeps trying.
+   * was ahead (index-jumps.ts). A linearizable read tells which. Without a quorum, only a reader that follows the log keeps trying.
    * @throws KvdError KVD_COMPACTED
    */
   private async refuseForeignPosition(
@@ -156,7 +156,7 @@ export class EntryReader {
   ): Promise<void> {
     const { state } = this;
     const isAhead = (): boolean => from > state.metadata.nextIndex;
-    const isRestored = (): boolean => state.metadata.gaps.all.length > 0;
+    const isRestored = (): boolean => state.metadata.jumps.all.length > 0;
     while (isAhead()) {
       if (!follow && !isRestored()) return;
       await waitFor(() => isRestored() || !isAhead());
@@ -281,7 +281,7 @@ export class EntryReader {
     if (index < commands.firstIndex && !maySkip)
       throw new KvdError(
         'KVD_COMPACTED',
-        `command ${index} is no longer in this replica's log, which begins at index ${commands.firstIndex}; the option retainBytes keeps more${this.state.metadata.gaps.all.length > 0 ? ', except what precedes a restore' : ''}`,
+        `command ${index} is no longer in this replica's log, which begins at index ${commands.firstIndex}; the option retainBytes keeps more${this.state.metadata.jumps.all.length > 0 ? ', except what precedes a restore' : ''}`,
       );
     return index >= commands.firstIndex;
   }

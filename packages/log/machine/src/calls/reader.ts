@@ -83,9 +83,8 @@ export class Reader {
   }
 
   private get mayRead(): boolean {
-    const { serving } = this.log;
     const { isRestoring, awaitsMigration } = this.state;
-    return !isRestoring && !awaitsMigration && serving.isConfirmed && serving.refusal === null;
+    return !isRestoring && !awaitsMigration && this.log.trust.mayServe;
   }
 
   private request(round: Round): void {
@@ -98,7 +97,7 @@ export class Reader {
   private serve(round: Round): void {
     this.rounds.delete(round);
     this.pendingReads -= round.reads.length;
-    const index = this.state.metadata.gaps.positionAt(this.state.machineIndex);
+    const index = this.state.metadata.jumps.positionAt(this.state.machineIndex);
     for (const { call, run } of round.reads) {
       try {
         if (!call.isSettled) call.resolve(run({ index }));

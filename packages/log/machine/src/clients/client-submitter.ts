@@ -141,7 +141,7 @@ export class ClientSubmitter {
     const { clients } = state.metadata;
     const session = clients.get(query);
     const isBehind = session === undefined ? !clients.hasEnded(query) : session.last < query.sequence;
-    if (isBehind || log.serving.refusal !== null) return;
+    if (isBehind || log.trust.refusal !== null) return;
     const outcome = session?.resultOf(query.sequence)?.outcome ?? new Uint8Array(0);
     log.peers.send<Message>(from, { ...query, type: 'result-reply', outcome });
   }
@@ -157,7 +157,7 @@ export class ClientSubmitter {
 
   private get refusal(): KvdError | null {
     const { log, whyNotReady } = this.deps;
-    const { refusal } = log.serving;
+    const { refusal } = log.trust;
     if (refusal !== null) return new KvdError(refusal.code, refusal.message);
     if (!isCaughtUp(log))
       return new KvdError(
@@ -286,7 +286,7 @@ export class ClientSubmitter {
 
   /** Sends what can be said of the batch by now. */
   private answer(batch: Batch): void {
-    const { refusal } = this.deps.log.serving;
+    const { refusal } = this.deps.log.trust;
     if (refusal !== null) return this.fail(batch, refusal.message, refusal.code);
     const session = this.sessionOf(batch);
     if (session === null) {

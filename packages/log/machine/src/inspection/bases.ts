@@ -46,12 +46,12 @@ export async function intactMetadataOf(base: Base): Promise<Metadata> {
 /**
  * Rule: a backup is combined with a source only if the log leads from one's state to the other's, or, where the log
  *   no longer connects them, if both are of one cluster.
- * Why safe: session ids are random, so histories that have parted have different sessions. The hash chain also covers
+ * Why safe: session ids are random, so lineages that have parted have different sessions. The hash chain also covers
  *   sessions that have expired, but a recovery rewrites the configurations that went into it.
  *
  * @throws KvdError KVD_WRONG_CLUSTER
  */
-export async function checkSameHistory(
+export async function checkSameLineage(
   source: SlotSource,
   bases: readonly Base[],
   backup: Base,
@@ -62,7 +62,7 @@ export async function checkSameHistory(
   if (earlier !== undefined && (await leadsTo(source, earlier, backup))) return;
   const clusterId = source.clusterId ?? clusterIdOf(bases.at(-1)?.head ?? EMPTY_HEAD);
   if (clusterId !== clusterIdOf(backup.head))
-    throw differentHistories(
+    throw differentLineages(
       `the backup is of cluster ${clusterIdOf(backup.head)}, and the log of cluster ${clusterId}`,
     );
 }
@@ -78,7 +78,7 @@ async function leadsTo(source: SlotSource, from: Base, to: Base): Promise<boolea
   const summaryOf = ({
     head: { index, clusterMs, timeMs, version },
     sessions,
-    history,
+    chain,
     skipChecksum,
   }: Metadata): string =>
     JSON.stringify([
@@ -88,17 +88,17 @@ async function leadsTo(source: SlotSource, from: Base, to: Base): Promise<boolea
       version,
       sessions.all,
       skipChecksum,
-      hasOneChain && history?.toString(),
+      hasOneChain && chain?.toString(),
     ]);
   if (summaryOf(metadata) !== summaryOf(other))
-    throw differentHistories(`they differ at index ${to.head.index}`);
+    throw differentLineages(`they differ at index ${to.head.index}`);
   return true;
 }
 
 const clusterIdOf = ({ configurations }: Head): string =>
   configurations.at(-1)?.configuration.clusterId ?? '';
 
-function differentHistories(evidence: string): KvdError {
+function differentLineages(evidence: string): KvdError {
   return new KvdError(
     'KVD_WRONG_CLUSTER',
     `the backup and the log are of different histories: ${evidence}; nothing was replayed: use one of them alone`,

@@ -1,5 +1,5 @@
 /** Reads the snapshot and the slots of a replica that is not running, and tolerates damage to either. It writes nothing. */
-import { decodeBatch, type LogHistory, type ScannedPage } from '@kvd/log-core';
+import { decodeBatch, type LogMaintenance, type ScannedPage } from '@kvd/log-core';
 import { type SlotEntry, type RecoveredLog, type Slot, type Value, ZERO_BALLOT } from '@kvd/paxos';
 import { decodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise } from '@kvd/storage';
@@ -13,12 +13,12 @@ import { numberedFiles } from '../state/numbered-files.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
 import { entryCodec } from '../wire.js';
-import type { Gap, Outcomes, SlotSource } from './source.js';
+import type { Hole, Outcomes, SlotSource } from './source.js';
 import { StoredSnapshot } from './stored-snapshot.js';
 
 export interface ClosedLog {
   /** Null if nothing of the log can be read. */
-  readonly log: (Pick<LogHistory, 'scan'> & { readonly recovered: RecoveredLog }) | null;
+  readonly log: (Pick<LogMaintenance, 'scan'> & { readonly recovered: RecoveredLog }) | null;
   /** Why the log may lack its latest writes, or null. */
   readonly damage: string | null;
 }
@@ -141,7 +141,7 @@ export class ClosedReplica implements SlotSource {
   }
 
   /** Accounts for every slot of the range, in order. `throughSlot` must not exceed `keptThrough`. */
-  async *slots(fromSlot: Slot, throughSlot: Slot): AsyncGenerator<SlotEntry | Gap> {
+  async *slots(fromSlot: Slot, throughSlot: Slot): AsyncGenerator<SlotEntry | Hole> {
     const { log, damage } = this.closed;
     const { accepted } = this.tail;
     const storedThrough = Math.min(throughSlot, this.recovered.chosenThrough);
@@ -155,15 +155,15 @@ export class ClosedReplica implements SlotSource {
       const page = await asPromise<ScannedPage>((done) =>
         log.scan(slot, storedThrough, PAGE_BYTES_MAX, done),
       );
-      const gaps = page.damaged.map((each) => ({
+      const holes = page.damaged.map((each) => ({
         slot: each.slot,
         throughSlot: each.slot,
         reason: each.reason,
         isDamage: true,
       }));
-      if (page.entries.length + gaps.length === 0)
+      if (page.entries.length + holes.length === 0)
         yield { slot, throughSlot: page.throughSlot, reason: SKIPPED, isDamage: false };
-      yield* [...page.entries, ...gaps].sort((a, b) => a.slot - b.slot);
+      yield* [...page.entries, ...holes].sort((a, b) => a.slot - b.slot);
       slot = page.throughSlot + 1;
     }
     const missingThrough = Math.min(this.snapshotHead.slot, throughSlot);

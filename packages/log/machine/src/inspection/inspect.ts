@@ -10,7 +10,7 @@ import { headIn } from '../state/snapshot-file.js';
 import { basesOf, metadataOf } from './bases.js';
 import type { ClosedReplica } from './closed-replica.js';
 import type { LogInspection } from './results.js';
-import { type Gap, isGap, type SlotSource } from './source.js';
+import { type Hole, isHole, type SlotSource } from './source.js';
 
 /** @throws StoreError damaged: the bytes are of another kind */
 export async function inspectBackup(backup: SnapshotChunks): Promise<LogInspection> {
@@ -41,9 +41,11 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
   const isStateIntact = damage.length === 0;
   damage.push(...(await new IndexFiles(files, () => undefined).verify()));
   const { firstIndex, lastIndex } = await replica.openCommandIndex();
-  const { head, committedIndex, gaps } = await readLog(replica);
+  const { head, committedIndex, holes } = await readLog(replica);
   // The slots that a damaged log lacks are reported with it.
-  damage.push(...gaps.filter((gap) => gap.isDamage && gap.reason !== replica.logDamage).map(describeGap));
+  damage.push(
+    ...holes.filter((hole) => hole.isDamage && hole.reason !== replica.logDamage).map(describeHole),
+  );
   const { configurations } = head.configurations.length > 0 ? head : replica.recovered;
   return describe(
     { ...head, configurations, index: Math.max(head.index, lastIndex) },
@@ -55,7 +57,7 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
       recoverable:
         isStateIntact &&
         configurations.length > 0 &&
-        gaps.every(({ throughSlot }) => throughSlot <= snapshotHead.slot),
+        holes.every(({ throughSlot }) => throughSlot <= snapshotHead.slot),
       damage,
     },
   );
@@ -71,9 +73,9 @@ export async function inspectSource(source: SlotSource): Promise<LogInspection> 
   const latest = intact.at(-1);
   const metadata = latest === undefined ? null : await metadataOf(latest);
   const number = metadata && createNumberer(metadata);
-  const gaps: Gap[] = [];
+  const holes: Hole[] = [];
   for await (const found of source.slots(source.truncatedThrough + 1, source.committedThrough)) {
-    if (isGap(found)) addGap(gaps, found);
+    if (isHole(found)) addHole(holes, found);
     else if (found.slot - 1 === metadata?.head.slot) number?.(found);
   }
   const head = metadata?.head ?? EMPTY_HEAD;
@@ -84,7 +86,11 @@ export async function inspectSource(source: SlotSource): Promise<LogInspection> 
     firstIndex: first.index + 1,
     committedIndex: head.index,
     recoverable: head.version > 0 && head.slot >= source.committedThrough && source.whyIncomplete === null,
-    damage: [damage, gaps.filter((gap) => gap.isDamage).map(describeGap), source.whyIncomplete ?? []].flat(),
+    damage: [
+      damage,
+      holes.filter((hole) => hole.isDamage).map(describeHole),
+      source.whyIncomplete ?? [],
+    ].flat(),
   });
 }
 
@@ -93,7 +99,7 @@ interface LogContents {
   readonly head: Head;
   readonly committedIndex: number;
   /** Adjacent ones are merged. */
-  readonly gaps: readonly Gap[];
+  readonly holes: readonly Hole[];
 }
 
 async function readLog(replica: ClosedReplica): Promise<LogContents> {
@@ -101,27 +107,27 @@ async function readLog(replica: ClosedReplica): Promise<LogContents> {
   const metadata = await replica.readLatestMetadata();
   const number = metadata && createNumberer(metadata);
   const nextSlot = (): Slot | null => metadata && metadata.head.slot + 1;
-  const gaps: Gap[] = [];
+  const holes: Hole[] = [];
   let committedIndex = snapshotHead.index;
   for await (const found of replica.slots(replica.truncatedThrough + 1, replica.keptThrough)) {
-    if (isGap(found)) addGap(gaps, found);
+    if (isHole(found)) addHole(holes, found);
     else if (found.slot === nextSlot()) {
       const lastIndex = number?.(found)?.lastIndex ?? 0;
       if (found.slot <= committedThrough) committedIndex = Math.max(committedIndex, lastIndex);
     }
   }
   const head = metadata !== null && metadata.head.slot >= snapshotHead.slot ? metadata.head : snapshotHead;
-  return { head, committedIndex, gaps };
+  return { head, committedIndex, holes };
 }
 
-function addGap(gaps: Gap[], gap: Gap): void {
-  const last = gaps.at(-1);
-  if (last?.throughSlot === gap.slot - 1 && last.isDamage === gap.isDamage)
-    gaps[gaps.length - 1] = { ...last, throughSlot: gap.throughSlot };
-  else gaps.push(gap);
+function addHole(holes: Hole[], hole: Hole): void {
+  const last = holes.at(-1);
+  if (last?.throughSlot === hole.slot - 1 && last.isDamage === hole.isDamage)
+    holes[holes.length - 1] = { ...last, throughSlot: hole.throughSlot };
+  else holes.push(hole);
 }
 
-function describeGap({ slot, throughSlot, reason }: Gap): string {
+function describeHole({ slot, throughSlot, reason }: Hole): string {
   return slot === throughSlot
     ? reason
     : `${reason}, and the slots through ${throughSlot} cannot be read either`;

@@ -8,7 +8,7 @@ import type { AppliedSlot } from '../state/index-records.js';
 import type { Head, Metadata } from '../state/metadata.js';
 import { type Base, type Bases, intactMetadataOf } from './bases.js';
 import type { SkipList } from './skip.js';
-import { isGap, numberedSlots, outcomesIn, type SlotSource } from './source.js';
+import { isHole, numberedSlots, outcomesIn, type SlotSource } from './source.js';
 
 export type ReplayTarget =
   | { readonly type: 'index'; readonly index: number }
@@ -41,7 +41,7 @@ export async function planReplay(
       `the skipped command ${skip.first} is part of the earliest snapshot or backup, which has index ${earliest.head.index}; nothing was replayed: give an earlier backup or archive, or skip only later commands`,
     );
   const latest = usable.findLastIndex(({ head }) => follows(target, head));
-  // This spares most replays a pass over the whole history. An error needs that pass, to name all that can be reached.
+  // This spares most replays a pass over the whole log. An error needs that pass, to name all that can be reached.
   let plan = await new Search(source, target, skip, problems).run(
     usable.slice(Math.max(0, latest)),
     'target',
@@ -112,7 +112,7 @@ class Search {
       const { head } = current.metadata;
       let indexBefore = head.index;
       for await (const found of numberedSlots(source, current.metadata, bases[at + 1]?.head.slot)) {
-        if (isGap(found)) {
+        if (isHole(found)) {
           if (found.isDamage) this.damage.add(found.reason);
           break;
         }

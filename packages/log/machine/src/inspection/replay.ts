@@ -14,11 +14,11 @@ import type { Metadata } from '../state/metadata.js';
 import { contradiction } from '../state/outcome-ledger.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
 import { captureMetadata, encodeSnapshot, findHash, machineBytesIn } from '../state/snapshot-file.js';
-import { type Base, type Bases, basesOf, bySlot, checkSameHistory, intactMetadataOf } from './bases.js';
+import { type Base, type Bases, basesOf, bySlot, checkSameLineage, intactMetadataOf } from './bases.js';
 import { planReplay, type ReplayPlan, type ReplayTarget } from './replay-plan.js';
 import type { Replay } from './results.js';
 import { SkipList } from './skip.js';
-import { isGap, type Outcomes, outcomesIn, type SlotSource } from './source.js';
+import { isHole, type Outcomes, outcomesIn, type SlotSource } from './source.js';
 import { StoredSnapshot } from './stored-snapshot.js';
 
 export interface ReplayRequest {
@@ -58,7 +58,7 @@ export async function replay(request: ReplayRequest): Promise<Replay> {
   const metadata = await restore(driver, plan.base);
   const rejected = await applySlots({ source, plan, skip, driver, metadata, onApplied: request.onApplied });
   metadata.skipChecksum = skip.extendChecksum(metadata.skipChecksum);
-  if (!skip.isEmpty) metadata.gaps.rewrittenThrough = plan.index;
+  if (!skip.isEmpty) metadata.jumps.rewrittenThrough = plan.index;
   return { index: plan.index, rejected, backup: async () => backupOf(driver, metadata) };
 }
 
@@ -66,7 +66,7 @@ async function findBases({ source, backup, scratch }: ReplayRequest): Promise<Ba
   const { bases, problems } = source === null ? { bases: [], problems: [] } : await basesOf(source);
   if (backup === null) return { bases, problems };
   const base = await spool(backup, scratch);
-  if (source !== null) await checkSameHistory(source, bases, base);
+  if (source !== null) await checkSameLineage(source, bases, base);
   return { bases: [...bases, base].sort(bySlot), problems };
 }
 
@@ -148,7 +148,7 @@ async function applySlots({
   });
   if (head.slot === plan.slot) return newlyRejected;
   for await (const found of source.slots(head.slot + 1, plan.slot)) {
-    if (isGap(found)) throw damaged(found.reason);
+    if (isHole(found)) throw damaged(found.reason);
     original = await outcomesIn(source, found, metadata.nextIndex);
     const steps = applier.apply(found.slot, found.value);
     while (steps.next().done !== true) {

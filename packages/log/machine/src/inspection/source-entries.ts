@@ -4,7 +4,7 @@ import type { UncertainLogEntry } from '../api.js';
 import { entriesOf, holeError } from '../calls/entry-reader.js';
 import type { AppliedSlot } from '../state/index-records.js';
 import { type Base, basesOf, metadataOf } from './bases.js';
-import { isGap, numberedSlots, outcomesIn, type SlotSource, type SourceSlot } from './source.js';
+import { isHole, numberedSlots, outcomesIn, type SlotSource, type SourceSlot } from './source.js';
 
 /** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that the source lacks */
 export async function* readSourceEntries(
@@ -30,12 +30,13 @@ export async function* readSourceEntries(
   for (let at; (at = usable.findLastIndex(hasEarlierCommands)) >= 0;) {
     const metadata = await metadataOf(usable.splice(at, 1)[0] as Base);
     if (metadata === null) continue;
-    const { gaps } = metadata;
-    const afterGap = (index: number): number => (from === undefined ? gaps.begin(index) : gaps.resume(index));
-    next = afterGap(next);
+    const { jumps } = metadata;
+    const afterJump = (index: number): number =>
+      from === undefined ? jumps.begin(index) : jumps.resume(index);
+    next = afterJump(next);
     for await (const found of numberedSlots(source, metadata)) {
-      next = afterGap(next);
-      if (isGap(found)) reason = found.reason;
+      next = afterJump(next);
+      if (isHole(found)) reason = found.reason;
       else if (found.applied !== null && found.applied.lastIndex >= next) {
         yield* await entriesIn(source, found, found.applied, next);
         next = found.applied.lastIndex + 1;

@@ -1,4 +1,4 @@
-/** What the tools read: the chosen slots of one history, and states from which they can be applied. A closed replica is such a source, and so is an archive. */
+/** What the tools read: the chosen slots of one lineage, and states from which they can be applied. A closed replica is such a source, and so is an archive. */
 import { decodeBatch } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
@@ -18,7 +18,7 @@ export interface SourceSlot {
 }
 
 /** Slots that cannot be read. */
-export interface Gap {
+export interface Hole {
   readonly slot: Slot;
   readonly throughSlot: Slot;
   readonly reason: string;
@@ -42,12 +42,12 @@ export interface SlotSource {
   /** Default: that of its latest snapshot. */
   readonly clusterId?: string;
   /** Accounts for every slot of the range, in order. */
-  slots(fromSlot: Slot, throughSlot: Slot): AsyncIterable<SourceSlot | Gap>;
+  slots(fromSlot: Slot, throughSlot: Slot): AsyncIterable<SourceSlot | Hole>;
   /** For a source whose records are not beside its slots: the outcomes of the slot whose first command this is. */
   outcomesFrom?(firstIndex: number): Promise<Outcomes>;
 }
 
-export const isGap = (found: SourceSlot | Gap): found is Gap => 'reason' in found;
+export const isHole = (found: SourceSlot | Hole): found is Hole => 'reason' in found;
 
 /** The outcomes of a slot whose commands, if it has any, begin with `firstIndex`. @throws StoreError damaged */
 export async function outcomesIn(
@@ -74,7 +74,7 @@ async function lateOutcomesAfter(source: SlotSource, slot: Slot): Promise<Outcom
   if (known !== undefined && known.slot <= slot) return known.outcomes;
   const outcomes = new OutcomeTable();
   for await (const found of source.slots(slot + 1, source.committedThrough)) {
-    if (isGap(found) || found.value.type !== 'batch') continue;
+    if (isHole(found) || found.value.type !== 'batch') continue;
     for (const bytes of decodeBatch(found.value.bytes).commands) {
       const entry = decodeAs(entryCodec, bytes, 'entry');
       if (entry.type === 'late-outcomes') outcomes.add(entry.outcomes);
@@ -89,27 +89,27 @@ export interface NumberedSlot extends SourceSlot {
   readonly applied: AppliedSlot | null;
 }
 
-/** Applies the slots that follow the metadata to it, one for each step. A gap is the last step. */
+/** Applies the slots that follow the metadata to it, one for each step. A hole is the last step. */
 export async function* numberedSlots(
   source: SlotSource,
   metadata: Metadata,
   throughSlot: Slot = source.committedThrough,
-): AsyncGenerator<NumberedSlot | Gap> {
+): AsyncGenerator<NumberedSlot | Hole> {
   const number = createNumberer(metadata);
   const [first, last] = [metadata.head.slot + 1, Math.min(throughSlot, source.committedThrough)];
   if (first > last) return;
   for await (const found of source.slots(first, last)) {
-    if (isGap(found)) return yield found;
+    if (isHole(found)) return yield found;
     yield { slot: found.slot, value: found.value, record: found.record, applied: number(found) };
   }
 }
 
-/** Like numberedSlots(), for a caller that needs only the metadata. Returns the gap that has ended it, or null. */
+/** Like numberedSlots(), for a caller that needs only the metadata. Returns the hole that has ended it, or null. */
 export async function advance(
   source: SlotSource,
   metadata: Metadata,
   throughSlot?: Slot,
-): Promise<Gap | null> {
-  for await (const found of numberedSlots(source, metadata, throughSlot)) if (isGap(found)) return found;
+): Promise<Hole | null> {
+  for await (const found of numberedSlots(source, metadata, throughSlot)) if (isHole(found)) return found;
   return null;
 }

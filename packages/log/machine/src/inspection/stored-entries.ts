@@ -7,11 +7,11 @@ import { KvdError } from '@kvd/protocol';
 import type { UncertainLogEntry } from '../api.js';
 import { holeError } from '../calls/entry-reader.js';
 import type { CommandIndex } from '../state/command-index.js';
-import { IndexGaps } from '../state/index-gaps.js';
+import { IndexJumps } from '../state/index-jumps.js';
 import type { AppliedSlot } from '../state/index-records.js';
 import { Metadata } from '../state/metadata.js';
 import type { ClosedReplica } from './closed-replica.js';
-import { advance, type Gap, isGap, numberedSlots, type SourceSlot } from './source.js';
+import { advance, type Hole, isHole, numberedSlots, type SourceSlot } from './source.js';
 import { entriesIn, unreadableFrom } from './source-entries.js';
 
 /** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that is damaged, or at the end if more may follow */
@@ -21,8 +21,8 @@ export async function* readStoredEntries(
 ): AsyncGenerator<UncertainLogEntry> {
   const commands = await replica.openCommandIndex();
   const firstIndex = replica.isUntruncated ? 1 : commands.firstIndex;
-  const gaps = await gapsOf(replica);
-  const reader = new StoredEntryReader(replica, commands, gaps, from ?? gaps.begin(firstIndex));
+  const jumps = await jumpsOf(replica);
+  const reader = new StoredEntryReader(replica, commands, jumps, from ?? jumps.begin(firstIndex));
   if (reader.next < firstIndex && replica.logDamage === null)
     throw new KvdError(
       'KVD_COMPACTED',
@@ -45,11 +45,11 @@ export async function* readStoredEntries(
   if (replica.whyIncomplete !== null) throw await reader.unreadable(replica.whyIncomplete);
 }
 
-/** The last gap may follow the snapshot. */
-async function gapsOf(replica: ClosedReplica): Promise<IndexGaps> {
+/** The last jump may follow the snapshot. */
+async function jumpsOf(replica: ClosedReplica): Promise<IndexJumps> {
   const metadata = await replica.readLatestMetadata();
   if (metadata !== null) await advance(replica, metadata);
-  return metadata?.gaps ?? new IndexGaps();
+  return metadata?.jumps ?? new IndexJumps();
 }
 
 class StoredEntryReader {
@@ -59,15 +59,15 @@ class StoredEntryReader {
   constructor(
     private readonly replica: ClosedReplica,
     private readonly commands: CommandIndex,
-    private readonly gaps: IndexGaps,
+    private readonly jumps: IndexJumps,
     from: number,
   ) {
-    this.next = gaps.resume(from);
+    this.next = jumps.resume(from);
   }
 
   async *numbered(metadata: Metadata, throughSlot: Slot): AsyncGenerator<UncertainLogEntry> {
     for await (const found of numberedSlots(this.replica, metadata, throughSlot)) {
-      if (isGap(found)) throw await this.unreadable(found.reason);
+      if (isHole(found)) throw await this.unreadable(found.reason);
       if (found.applied !== null) yield* await this.take(found.applied, found);
     }
   }
@@ -76,7 +76,7 @@ class StoredEntryReader {
   async *indexed(): AsyncGenerator<UncertainLogEntry> {
     for await (const { applied, found } of this.indexedSlots(this.next)) {
       if (applied.firstIndex > this.next) break;
-      if (isGap(found)) throw await this.unreadable(found.reason);
+      if (isHole(found)) throw await this.unreadable(found.reason);
       yield* await this.take(applied, found);
     }
   }
@@ -89,21 +89,21 @@ class StoredEntryReader {
 
   private async nextReadable(): Promise<number> {
     for await (const { applied, found } of this.indexedSlots(this.next + 1))
-      if (!isGap(found)) return Math.max(applied.firstIndex, this.next + 1);
+      if (!isHole(found)) return Math.max(applied.firstIndex, this.next + 1);
     return this.commands.lastIndex + 1;
   }
 
   /** The slots with the commands from this one on, as far as the index has them, each with what the log has of it. */
   private async *indexedSlots(
     fromIndex: number,
-  ): AsyncGenerator<{ readonly applied: AppliedSlot; readonly found: SlotEntry | Gap }> {
+  ): AsyncGenerator<{ readonly applied: AppliedSlot; readonly found: SlotEntry | Hole }> {
     const { replica, commands } = this;
     for (let index = fromIndex; (index = Math.max(index, commands.firstIndex)) <= commands.lastIndex;) {
       const page = [...(await commands.slotsFrom(index))];
       const [first, last] = [page[0], page.at(-1)];
       if (first === undefined || last === undefined) return;
       for await (const found of replica.slots(first.slot, last.slot)) {
-        const throughSlot = isGap(found) ? found.throughSlot : found.slot;
+        const throughSlot = isHole(found) ? found.throughSlot : found.slot;
         while (page[0] !== undefined && page[0].slot <= throughSlot)
           yield { applied: page.shift() as AppliedSlot, found };
       }
@@ -114,7 +114,7 @@ class StoredEntryReader {
   private async take(applied: AppliedSlot, found: SourceSlot): Promise<Iterable<UncertainLogEntry>> {
     const { next } = this;
     if (applied.lastIndex < next) return [];
-    this.next = this.gaps.resume(applied.lastIndex + 1);
+    this.next = this.jumps.resume(applied.lastIndex + 1);
     return entriesIn(this.replica, found, applied, next);
   }
 }

@@ -67,7 +67,7 @@ export class ArchiveRecords {
     this.ticks += 1;
     if (this.isWorking || this.ticks % log.toTicks(APPEND_INTERVAL_MS) !== 0) return;
     if (this.saved !== null && this.saved.length === 0 && this.owed.end === 0) return;
-    if (!supports(log.cluster.version, 'agreed-outcomes') || !isCaughtUp(log) || log.state.isDisputed) return;
+    if (!supports(log.cluster.version, 'agreed-outcomes') || !isCaughtUp(log) || log.trust.isDisputed) return;
     if (state.appliedThrough < state.ports.log.recovered.chosenThrough) return;
     this.isWorking = true;
     // After a failure, a later tick tries again.
@@ -81,8 +81,8 @@ export class ArchiveRecords {
     const { commands, outcomes: ledger, queue, index } = this.state;
     const decided = this.owed
       .rangesIn(through(index))
-      .flatMap((range) => ledger.votes.known.gapsIn(range))
-      .flatMap((range) => ledger.missing.gapsIn(range));
+      .flatMap((range) => ledger.votes.known.absentIn(range))
+      .flatMap((range) => ledger.missing.absentIn(range));
     const covered: IndexRange[] = [];
     const late: OutcomeRun[] = [];
     for (const { first, end } of decided)

@@ -100,7 +100,7 @@ export class Backups {
   private awaitSnapshot(backup: PendingBackup): void {
     const { state, log } = this;
     const { isTakingSnapshot } = log.state;
-    const { refusal } = log.serving;
+    const { refusal } = log.trust;
     const head = state.snapshots.latest?.head;
     const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
     const mayOpen = isStored && refusal === null;

@@ -2,7 +2,7 @@
 import { analyzeLogs, checksumOfValue, evidenceOf, type InspectedLog } from '@kvd/log-core';
 import {
   type Configuration,
-  ConfigurationHistory,
+  ConfigurationSequence,
   type Identity,
   isPhase2Quorum,
   type Slot,
@@ -15,7 +15,7 @@ import type { Head } from '../state/metadata.js';
 export interface LogTail {
   /** The last slot that the log, the snapshot and the journal prove to be chosen. */
   readonly provenThrough: Slot;
-  /** The entries after the log's chosen slots and the snapshot, up to the first gap. */
+  /** The entries after the log's chosen slots and the snapshot, up to the first missing slot. */
   readonly accepted: readonly SlotEntry[];
   /** How many of them are proven to be chosen, or have the votes of a quorum. The others may have lost to other values. */
   readonly decided: number;
@@ -28,12 +28,12 @@ export function tailOf(inspected: InspectedLog, snapshot: Head, journal: Journal
     evidenceOf({ ...inspected, accepted: withChosen(inspected.accepted, journal), state }),
   ]);
   const accepted = slots.flatMap(({ slot, entry }) => (entry !== null && slot <= keepThrough ? [entry] : []));
-  const history = new ConfigurationHistory(configurations);
+  const sequence = new ConfigurationSequence(configurations);
   const firstOpen = accepted.findIndex(
     (entry) =>
       entry.slot > provenThrough &&
       !entry.chosen &&
-      !hasQuorum(entry, inspected.identity, history.at(entry.slot)),
+      !hasQuorum(entry, inspected.identity, sequence.at(entry.slot)),
   );
   return { provenThrough, accepted, decided: firstOpen < 0 ? accepted.length : firstOpen };
 }

@@ -6,8 +6,8 @@
  * Why safe: a replay then gives every command the index, the time and the version that it had. No configuration lists a
  *   former member, so the new cluster needs none of them, and none can vote in it.
  *
- * Rule: a gap in the indexes (index-gaps.ts) follows the last slot that was decided. Batches that the survivor has only voted
- *   for follow the gap.
+ * Rule: a jump of the indexes (index-jumps.ts) follows the last slot that was decided. Batches that the survivor has only voted
+ *   for follow the jump.
  * Why safe: the old cluster may have chosen other commands in their slots, whose indexes readers have seen.
  */
 import { crc32 } from 'node:zlib';
@@ -16,7 +16,7 @@ import {
   encodeBatch,
   type InspectedLog,
   type LeaderBallot,
-  type LogHistory,
+  type LogMaintenance,
   type ScannedPage,
 } from '@kvd/log-core';
 import {
@@ -69,7 +69,7 @@ export interface NewCluster {
 /** A closed replica with a verified log. */
 export interface Survivor {
   readonly inspected: InspectedLog;
-  readonly log: Pick<LogHistory, 'scan'> & { readonly recovered: RecoveredLog };
+  readonly log: Pick<LogMaintenance, 'scan'> & { readonly recovered: RecoveredLog };
   readonly files: MachineFiles;
   /** True if the history before its snapshot was about to be deleted, because it is not the cluster's. */
   readonly hasDivergedLog: boolean;
@@ -80,8 +80,8 @@ export async function createFromBackup(backup: SnapshotChunks, replica: NewRepli
   await writeSnapshot(readBackup(backup), replica);
   const { metadata } = await withFile(replica.files, FIRST_SNAPSHOT, readMetadata);
   const { slot, index, leader } = metadata.head;
-  const { configurations, upgrade } = withIndexGaps(metadata.head.configurations, slot, metadata);
-  const entries = entriesAfter(slot, [...upgrade, gapAfter(metadata, replica)]);
+  const { configurations, upgrade } = withIndexJumps(metadata.head.configurations, slot, metadata);
+  const entries = entriesAfter(slot, [...upgrade, jumpAfter(metadata, replica)]);
   await replica.createLog([
     { entries: [], chosenThrough: slot, truncatedThrough: slot, configurations },
     { entries, chosenThrough: slot + entries.length },
@@ -115,7 +115,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   let inherited = isLogBehind ? head.configurations : inspected.configurations;
   for (const { slot, value } of accepted)
     if (value.type === 'configuration') inherited = addConfiguration(inherited, slot, value.configuration);
-  const { configurations, upgrade } = withIndexGaps(reconfigured(inherited, replica), lastSlot, metadata);
+  const { configurations, upgrade } = withIndexJumps(reconfigured(inherited, replica), lastSlot, metadata);
   const { older, truncatedThrough } = survivor.log.recovered;
   const deletedThrough = survivor.hasDivergedLog ? snapshotSlot : (older?.deletedThrough ?? truncatedThrough);
   const applyToMetadata = createNumberer(metadata);
@@ -146,7 +146,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
     if (Math.max(through, snapshotSlot) < inspected.chosenThrough)
       throw damaged(`slot ${through + 1} is missing from its log`);
     yield* skipThrough(snapshotSlot);
-    for (const entry of entriesAfter(lastSlot, [...upgrade, gapAfter(metadata, replica), ...undecided])) {
+    for (const entry of entriesAfter(lastSlot, [...upgrade, jumpAfter(metadata, replica), ...undecided])) {
       applyToMetadata(entry);
       yield { entries: [entry], chosenThrough: entry.slot };
     }
@@ -155,20 +155,20 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   await replica.createLog(writes());
   await copyOtherFiles(files, replica);
   if (snapshot !== undefined) {
-    const history = replayed.head.slot === snapshotSlot ? replayed.history : null;
-    await withFile(files, snapshot.name, (file) => writeSnapshot(readBlocks(file), replica, history));
+    const chain = replayed.head.slot === snapshotSlot ? replayed.chain : null;
+    await withFile(files, snapshot.name, (file) => writeSnapshot(readBlocks(file), replica, chain));
   }
   return { index: head.index, configuration: latestOf(configurations) };
 }
 
-/** If the cluster version is too low for the gaps, `upgrade` is the value that raises it in the slot after `lastSlot`. */
-function withIndexGaps(
+/** If the cluster version is too low for the jumps, `upgrade` is the value that raises it in the slot after `lastSlot`. */
+function withIndexJumps(
   configurations: readonly ConfigurationAt[],
   lastSlot: Slot,
-  { gaps }: Metadata,
+  { jumps }: Metadata,
 ): { readonly configurations: readonly ConfigurationAt[]; readonly upgrade: readonly Value[] } {
   const latest = latestOf(configurations);
-  const capability = gaps.rewrittenThrough > 0 ? 'rewritten-history' : 'index-gaps';
+  const capability = jumps.rewrittenThrough > 0 ? 'rewritten-indexes' : 'index-jumps';
   if (supports(clusterVersionOf(latest), capability)) return { configurations, upgrade: [] };
   const configuration = {
     ...latest,
@@ -181,10 +181,10 @@ function withIndexGaps(
   };
 }
 
-/** A batch that begins a gap in the indexes, and changes neither the leader nor the time. */
-function gapAfter({ head, gaps }: Metadata, { nowMs, identity }: NewReplica): Value {
+/** A batch that begins a jump of the indexes, and changes neither the leader nor the time. */
+function jumpAfter({ head, jumps }: Metadata, { nowMs, identity }: NewReplica): Value {
   // Each new cluster's member has a random incarnation.
-  const nextIndex = gaps.chooseNext(head, nowMs, crc32(identity.incarnation) / 2 ** 32);
+  const nextIndex = jumps.chooseNext(head, nowMs, crc32(identity.incarnation) / 2 ** 32);
   const commands = [encodeAs(entryCodec, { type: 'skip-indexes', nextIndex })];
   const { leader: ballot, clusterMs, timeMs: wallMs } = head;
   return { type: 'batch', bytes: encodeBatch({ ballot, clusterMs, wallMs, commands }) };
@@ -253,14 +253,14 @@ async function copyOtherFiles(files: MachineFiles, replica: NewReplica): Promise
 async function writeSnapshot(
   blocks: AsyncIterable<Block>,
   replica: NewReplica,
-  history: Hash64 | null = null,
+  chain: Hash64 | null = null,
 ): Promise<void> {
   const changeHead = (old: Head): Head => ({
     ...old,
     configurations: reconfigured(old.configurations, replica),
   });
-  await writeFile(replica.files, FIRST_SNAPSHOT, withHead(blocks, changeHead, history));
-  // A machine's own storage may be of another history, which no index reveals. So the next start restores it.
+  await writeFile(replica.files, FIRST_SNAPSHOT, withHead(blocks, changeHead, chain));
+  // A machine's own storage may be of another lineage, which no index reveals. So the next start restores it.
   await writeFile(replica.files, RESTORING, []);
 }
 

@@ -149,6 +149,6 @@ export async function copyOutcomes(from: MachineFiles, to: MachineFiles): Promis
   const copy = new ApplyJournal(to);
   copy.appendAgreed(agreed.runsIn(ALL));
   // Without a majority that could repair this state, its overruled votes would only stop the new cluster.
-  copy.appendVotes(agreed.known.gapsIn(ALL).flatMap((gap) => votes.runsIn(gap)));
+  copy.appendVotes(agreed.known.absentIn(ALL).flatMap((absent) => votes.runsIn(absent)));
   copy.rotate();
 }

@@ -277,9 +277,11 @@ export class CommandIndex {
   /** The agreed outcomes of a first part of the range, which ends before `end`. @throws if the disk fails */
   async outcomesIn(range: IndexRange): Promise<{ readonly outcomes: OutcomeTable; readonly end: number }> {
     const { agreed } = this.ledger;
-    const [gap] = agreed.known.gapsIn(range);
+    const [absent] = agreed.known.absentIn(range);
     const slots =
-      gap === undefined || gap.first > this.storedThrough.index ? [] : await this.pageFrom(gap.first);
+      absent === undefined || absent.first > this.storedThrough.index
+        ? []
+        : await this.pageFrom(absent.first);
     const outcomes = new OutcomeTable(slots.flatMap((applied) => applied.outcomes));
     const end = Math.min(range.end, (slots.at(-1)?.lastIndex ?? range.end) + 1);
     outcomes.fillFrom(agreed, { first: range.first, end });

@@ -19,7 +19,7 @@ const INDEX = 8;
 const APPLIED_MS = 14;
 const FINGERPRINT = 20;
 const ID_LENGTH = 26;
-/** The bits of the index above the 48 that INDEX has. They are 0 until a restore (index-gaps.ts). */
+/** The bits of the index above the 48 that INDEX has. They are 0 until a restore (index-jumps.ts). */
 const INDEX_HIGH = 28;
 const OUTCOME_LENGTH = 29;
 const HEADER_BYTES = 32;

@@ -46,7 +46,7 @@ export const commandsOf = ({ firstIndex, lastIndex }: AppliedSlot): IndexRange =
 export function lackingIn(applied: AppliedSlot): readonly IndexRange[] {
   const known = new IndexSet();
   for (const run of applied.outcomes) known.add(rangeOf(run));
-  return known.gapsIn(commandsOf(applied));
+  return known.absentIn(commandsOf(applied));
 }
 
 /** Fills in the outcomes that the record lacks. Returns the same record if `others` has none of them. */

@@ -75,7 +75,7 @@ export class IndexRepairer {
     this.report(
       searches.find(({ inquiry, ageTicks }) => ageTicks > log.toTicks(REPORT_MS) && !inquiry.mayBeAnswered),
     );
-    if (log.state.isDisputed) return;
+    if (log.trust.isDisputed) return;
     if (searches.some(({ isSalvaged }) => !isSalvaged)) return this.work(this.salvage(searches));
     for (const search of searches) {
       const { inquiry } = search;
@@ -106,7 +106,7 @@ export class IndexRepairer {
 
   onQuery(from: ReplicaId, query: Message<'index-query'>): void {
     const { log, state } = this;
-    if (log.state.isDisputed || !log.serving.isConfirmed || this.serving.has(from)) return;
+    if (!log.trust.mayShareLog || this.serving.has(from)) return;
     // A state that replays its own log will have indexed these slots soon.
     const isReplaying =
       state.appliedThrough < Math.min(query.slot, log.slots.durableChosenThrough) &&

@@ -70,13 +70,13 @@ export class IndexSet {
   }
 
   /** The parts of the range that the set lacks. */
-  gapsIn(range: IndexRange): readonly IndexRange[] {
-    const gaps: IndexRange[] = [];
+  absentIn(range: IndexRange): readonly IndexRange[] {
+    const absent: IndexRange[] = [];
     let { first } = range;
     for (const next of [...this.rangesIn(range), { first: range.end, end: range.end }]) {
-      if (first < next.first) gaps.push({ first, end: next.first });
+      if (first < next.first) absent.push({ first, end: next.first });
       first = next.end;
     }
-    return gaps;
+    return absent;
   }
 }

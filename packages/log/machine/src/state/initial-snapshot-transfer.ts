@@ -1,6 +1,6 @@
 /**
  * Brings the snapshot of index 0 to a replica that was not an initial member (initial-snapshot.ts). It then replays the log
- * like the others, and so has the whole history and a state that is no mere copy.
+ * like the others, and so has the whole log and a state that is no mere copy.
  *
  * It asks one peer at a time, for one block at a time. If no peer has the file, the log fetches a regular snapshot instead.
  */

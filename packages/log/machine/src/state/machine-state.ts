@@ -165,7 +165,7 @@ export class MachineState implements StateMachine, StateParts {
 
   /** Before there is a hash chain, replicas compare only how many commands they have applied. */
   get stateHash(): string {
-    return this.metadata.history?.toString() ?? this.index.toString(16).padStart(16, '0');
+    return this.metadata.chain?.toString() ?? this.index.toString(16).padStart(16, '0');
   }
 
   hashContents(isLatestSlot: boolean): ContentHash {

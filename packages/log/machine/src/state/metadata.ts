@@ -12,7 +12,7 @@ import { type Decoded, record, supports, uint } from '@kvd/protocol';
 import { Hash64 } from '@kvd/storage';
 import { ClientSessions } from './client-sessions.js';
 import { IdTable } from './id-table.js';
-import { IndexGaps } from './index-gaps.js';
+import { IndexJumps } from './index-jumps.js';
 import { Sessions } from './sessions.js';
 
 export const headCodec = record('head', {
@@ -52,9 +52,9 @@ export class Metadata {
   readonly sessions = new Sessions();
   readonly clients = new ClientSessions();
   readonly ids = new IdTable();
-  readonly gaps = new IndexGaps();
-  /** The hash chain over the slots (S12). Null before the capability `confirmed-history`, because no snapshot has it. */
-  history: Hash64 | null = null;
+  readonly jumps = new IndexJumps();
+  /** The hash chain over the slots (S12). Null before the capability `hash-chain`, because no snapshot has it. */
+  chain: Hash64 | null = null;
   /** A checksum of the indexes that replays have skipped on the way to this state, or 0. Nothing else tells it from the state that the log gives. */
   skipChecksum = 0;
 
@@ -64,28 +64,25 @@ export class Metadata {
 
   /** The index that the next command gets. */
   get nextIndex(): number {
-    return this.gaps.after(this.head.index);
+    return this.jumps.after(this.head.index);
   }
 
   /** Called when the slot has been applied. */
-  extendHistory(slot: Slot, value: Value): void {
-    if (
-      this.history === null &&
-      !supports(clusterVersionAt(this.head.configurations, slot), 'confirmed-history')
-    )
+  extendChain(slot: Slot, value: Value): void {
+    if (this.chain === null && !supports(clusterVersionAt(this.head.configurations, slot), 'hash-chain'))
       return;
-    this.history ??= this.hashOfEarlierSlots();
-    this.history.mix(slot);
+    this.chain ??= this.hashOfEarlierSlots();
+    this.chain.mix(slot);
     if (value.type === 'noop') return;
     const bytes =
       value.type === 'batch'
         ? value.bytes
         : encodeConfigurations([{ slot, configuration: value.configuration }]);
-    this.history.mix(value.type === 'batch' ? checksumOfValue(value) : crc32(bytes));
-    this.history.mix(bytes.length);
+    this.chain.mix(value.type === 'batch' ? checksumOfValue(value) : crc32(bytes));
+    this.chain.mix(bytes.length);
   }
 
-  /** What the slots before the chain have left. Session ids are random, so different histories have different ones. */
+  /** What the slots before the chain have left. Session ids are random, so different lineages have different ones. */
   private hashOfEarlierSlots(): Hash64 {
     const hash = new Hash64();
     for (const { session, sequence } of this.sessions.all)

@@ -72,8 +72,8 @@ export class OutcomeAgreement {
   /** Asks the peers for outcomes that this replica lacks. Resolves when no connected one may have more, or after `waitMs`. */
   lookUp(range: IndexRange, waitMs: number): Promise<void> {
     const { agreed, votes, missing } = this.state.outcomes;
-    for (const gap of agreed.known.gapsIn(range))
-      for (const each of votes.known.gapsIn(gap)) missing.add(each);
+    for (const absent of agreed.known.absentIn(range))
+      for (const each of votes.known.absentIn(absent)) missing.add(each);
     if (this.decidesAlone) return Promise.resolve();
     this.ask();
     const deadline = this.ticks + this.log.toTicks(waitMs);
@@ -86,7 +86,7 @@ export class OutcomeAgreement {
 
   /** Called in each pass of the main loop. A replica that starts must not serve a state that was overruled. */
   pump(): void {
-    if (this.decidesAlone || !this.log.serving.isConfirmed) this.count();
+    if (this.decidesAlone || !this.log.trust.isConfirmed) this.count();
     if (this.waiters.length === 0) return;
     for (const waiter of this.waiters.splice(0)) {
       if (this.isClosed || waiter.isDone()) waiter.resolve();
@@ -138,7 +138,7 @@ export class OutcomeAgreement {
       log.peers.send<Message>(sender.replicaId, {
         type: 'votes-reply',
         ...answered,
-        isCopy: log.state.isCopy,
+        isCopy: log.trust.isCopy,
         agreed: outcomes.runsIn(answered),
         votes: votes.runsIn(answered),
       });
@@ -180,12 +180,10 @@ export class OutcomeAgreement {
     );
   }
 
-  /** In another history, the same index means another command. */
+  /** In another lineage, the same index means another command. */
   private get mayCompare(): boolean {
-    const { state, cluster } = this.log;
-    return (
-      supports(cluster.version, 'agreed-outcomes') && state.isHistoryConfirmed && !this.state.isRestoring
-    );
+    const { trust, cluster } = this.log;
+    return supports(cluster.version, 'agreed-outcomes') && trust.isLogConfirmed && !this.state.isRestoring;
   }
 
   private votesOf({ replicaId, incarnation }: Identity, isCopy: boolean): PeerVotes | null {
@@ -209,7 +207,7 @@ export class OutcomeAgreement {
       return;
     for (const { replicaId, role } of log.cluster.members)
       if (role !== 'witness' && replicaId !== log.identity.replicaId)
-        log.peers.send<Message>(replicaId, { type: 'votes', isCopy: log.state.isCopy, votes });
+        log.peers.send<Message>(replicaId, { type: 'votes', isCopy: log.trust.isCopy, votes });
   }
 
   /** Decides the votes from this index on. */
@@ -217,8 +215,8 @@ export class OutcomeAgreement {
     const { log, state, decidesAlone } = this;
     const { outcomes } = state;
     if (outcomes.votes.known.end === 0 && this.contestedIndex === null) return;
-    if (state.isRestoring || log.state.isReceivingSnapshot || log.serving.refusal !== null) return;
-    const own: Voter = { votes: outcomes.votes, answered: null, isCopy: log.state.isCopy && !decidesAlone };
+    if (state.isRestoring || log.state.isReceivingSnapshot || log.trust.refusal !== null) return;
+    const own: Voter = { votes: outcomes.votes, answered: null, isCopy: log.trust.isCopy && !decidesAlone };
     const absent: Voter = { votes: new OutcomeTable(), answered: new IndexSet(), isCopy: false };
     const voters = this.voters.map(({ replicaId }) =>
       replicaId === log.identity.replicaId ? own : (this.peers.get(replicaId) ?? absent),
@@ -232,7 +230,7 @@ export class OutcomeAgreement {
     const counted = decidesAlone ? [own] : voters.length === 0 ? [absent] : voters;
     const { agreed, confirmed, difference } = tally(outcomes.votes, range, outcomes.agreed, counted);
     outcomes.agree(agreed, range, confirmed);
-    for (const decided of outcomes.votes.known.gapsIn(through(state.index)))
+    for (const decided of outcomes.votes.known.absentIn(through(state.index)))
       for (const peer of this.peers.values()) {
         peer.votes.delete(decided);
         peer.answered.delete(decided);

@@ -96,10 +96,10 @@ export class OutcomeLedger {
     unfiled.delete(range);
     if (agreed.rejectionBytes <= CACHED_BYTES) return;
     const oldest = agreed.limit(through(range.end - 1), agreed.rejectionBytes - CACHED_BYTES);
-    for (const filed of unfiled.gapsIn(oldest)) agreed.delete(filed);
+    for (const filed of unfiled.absentIn(oldest)) agreed.delete(filed);
   }
 
-  /** Called for commands that the machine is about to get, in a history that may not be the one on record. */
+  /** Called for commands that the machine is about to get, in a lineage that may not be the one on record. */
   forgetAfter(index: number): void {
     for (const each of [this.votes, this.agreed, this.unfiled]) each.delete(from(index + 1));
   }
@@ -107,7 +107,7 @@ export class OutcomeLedger {
   /** Discards all votes of a machine that has diverged, and the agreed outcomes after this index. */
   discard(trustedThrough: number): Promise<void> {
     for (const range of this.votes.known.rangesIn(through(trustedThrough)))
-      for (const gap of this.agreed.known.gapsIn(range)) this.missing.add(gap);
+      for (const absent of this.agreed.known.absentIn(range)) this.missing.add(absent);
     this.votes.delete(ALL);
     this.forgetAfter(trustedThrough);
     this.journal.forgetRecovered();

@@ -101,7 +101,7 @@ export class OutcomeTable {
 
   /** Takes from the other table those outcomes of the range that this one lacks, and returns them. */
   fillFrom(other: OutcomeTable, range: IndexRange): readonly OutcomeRun[] {
-    const runs = this.known.gapsIn(range).flatMap((gap) => other.runsIn(gap));
+    const runs = this.known.absentIn(range).flatMap((absent) => other.runsIn(absent));
     this.add(runs);
     return runs;
   }

@@ -84,7 +84,7 @@ export class SlotApplier {
       head.configurations = addConfiguration(head.configurations, slot, value.configuration);
     head.configurations = trimConfigurations(head.configurations, slot);
     head.slot = slot;
-    metadata.extendHistory(slot, value);
+    metadata.extendChain(slot, value);
     const { index: lastIndex, timeMs, version } = head;
     if (value.type === 'batch' && lastIndex >= firstIndex)
       commands.add(
@@ -309,7 +309,7 @@ export class SlotApplier {
 
   /** version-manager.ts has the rule for versions. The first needs no preparation, because no command precedes it. */
   private changeSettings(entry: Exclude<Entry, Group | ClientGroup>, slot: Slot): boolean {
-    const { head, ids, gaps, clients } = this.deps.metadata;
+    const { head, ids, jumps, clients } = this.deps.metadata;
     if (entry.type === 'open-client') return clients.open(entry.key, entry.owner, head.clusterMs);
     if (entry.type === 'close-client') {
       clients.close(entry);
@@ -317,7 +317,7 @@ export class SlotApplier {
     }
     if (entry.type === 'late-outcomes') return true;
     if (entry.type === 'skip-indexes') {
-      gaps.add(head.index, entry.nextIndex);
+      jumps.add(head.index, entry.nextIndex);
       return true;
     }
     if (entry.type === 'set-id-retention') {

@@ -1,10 +1,10 @@
 /**
  * The format of a snapshot, on disk and between replicas: a sequence of checksummed blocks (blocks.ts in @kvd/storage).
  *
- *     head | sessions… | clients… | ids… | gaps | skips | rewritten | extension | hash | the machine's bytes… | end
+ *     head | sessions… | clients… | ids… | jumps | skips | rewritten | extension | hash | the machine's bytes… | end
  *
- * The gaps exist only after a restore or a recovery (index-gaps.ts), the skips and the last rewritten index only after a replay with `skip`,
- * and the extension from the capability `confirmed-history` on.
+ * The jumps exist only after a restore or a recovery (index-jumps.ts), the skips and the last rewritten index only after a replay with `skip`,
+ * and the extension from the capability `hash-chain` on.
  * The hash is the digest of the machine's hash(), if it has one. It needs no capability, because every release takes the
  * first block that it does not know for the beginning of the machine's bytes, and passes over other kinds among those.
  * The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
@@ -24,7 +24,7 @@ import {
 } from '@kvd/storage';
 import type { ReadableFile } from '../ports.js';
 import { SNAPSHOT_BLOCK_BYTES_MAX } from '../wire.js';
-import { gapsCodec } from './index-gaps.js';
+import { jumpsCodec } from './index-jumps.js';
 import { type Head, headCodec, Metadata } from './metadata.js';
 
 const KIND = {
@@ -34,7 +34,7 @@ const KIND = {
   machine: 4,
   end: 5,
   extension: 6,
-  gaps: 7,
+  jumps: 7,
   skips: 8,
   rewritten: 9,
   clients: 16,
@@ -50,7 +50,7 @@ const sessionsCodec = list(
   record('session', { session: identifier('session'), sequence: uint('sequence'), usedMs: uint('time') }),
 );
 const extensionCodec = record('extension', {
-  history: record('history', { a: uint('hash'), b: uint('hash') }),
+  chain: record('hash chain', { a: uint('hash'), b: uint('hash') }),
   retentionMs: uint('retention of ids'),
   oldestMs: uint('oldest id'),
 });
@@ -64,8 +64,8 @@ export function captureMetadata({
   sessions,
   clients,
   ids,
-  gaps,
-  history,
+  jumps,
+  chain,
   skipChecksum,
 }: Metadata): readonly BlockContent[] {
   const blocks: BlockContent[] = [{ kind: KIND.head, body: encodeAs(headCodec, head) }];
@@ -74,13 +74,13 @@ export function captureMetadata({
     blocks.push({ kind: KIND.sessions, body: encodeAs(sessionsCodec, all.splice(0, SESSIONS_PER_BLOCK)) });
   for (const body of clients.capture()) blocks.push({ kind: KIND.clients, body });
   for (const body of ids.capture()) blocks.push({ kind: KIND.ids, body });
-  if (gaps.all.length > 0) blocks.push({ kind: KIND.gaps, body: encodeAs(gapsCodec, gaps.all) });
+  if (jumps.all.length > 0) blocks.push({ kind: KIND.jumps, body: encodeAs(jumpsCodec, jumps.all) });
   if (skipChecksum !== 0) blocks.push({ kind: KIND.skips, body: encodeAs(skipsCodec, skipChecksum) });
-  if (gaps.rewrittenThrough > 0)
-    blocks.push({ kind: KIND.rewritten, body: encodeAs(rewrittenCodec, gaps.rewrittenThrough) });
+  if (jumps.rewrittenThrough > 0)
+    blocks.push({ kind: KIND.rewritten, body: encodeAs(rewrittenCodec, jumps.rewrittenThrough) });
   const { retentionMs, oldestMs } = ids;
-  if (history !== null)
-    blocks.push({ kind: KIND.extension, body: encodeAs(extensionCodec, { history, retentionMs, oldestMs }) });
+  if (chain !== null)
+    blocks.push({ kind: KIND.extension, body: encodeAs(extensionCodec, { chain, retentionMs, oldestMs }) });
   return blocks;
 }
 
@@ -201,15 +201,15 @@ async function metadataIn<B extends Block>(
     if (kind === KIND.head) metadata = new Metadata(decodeAs(headCodec, body, 'head'));
     else if (kind === KIND.clients) metadata.clients.load(body);
     else if (kind === KIND.ids) metadata.ids.load(body);
-    else if (kind === KIND.gaps) metadata.gaps.all = decodeAs(gapsCodec, body, 'gaps');
+    else if (kind === KIND.jumps) metadata.jumps.all = decodeAs(jumpsCodec, body, 'jumps');
     else if (kind === KIND.skips) metadata.skipChecksum = decodeAs(skipsCodec, body, 'skips');
     else if (kind === KIND.rewritten)
-      metadata.gaps.rewrittenThrough = decodeAs(rewrittenCodec, body, 'index');
+      metadata.jumps.rewrittenThrough = decodeAs(rewrittenCodec, body, 'index');
     else if (kind === KIND.sessions)
       for (const session of decodeAs(sessionsCodec, body, 'sessions')) metadata.sessions.add(session);
     else if (kind === KIND.extension) {
-      const { history, retentionMs, oldestMs } = decodeAs(extensionCodec, body, 'extension');
-      metadata.history = new Hash64(history.a, history.b);
+      const { chain, retentionMs, oldestMs } = decodeAs(extensionCodec, body, 'extension');
+      metadata.chain = new Hash64(chain.a, chain.b);
       Object.assign(metadata.ids, { retentionMs, oldestMs });
     } else break;
   }
@@ -242,17 +242,17 @@ export async function* machineBytesIn(blocks: AsyncIterable<Block>): AsyncGenera
 export async function* withHead(
   blocks: AsyncIterable<Block>,
   change: (head: Head) => Head,
-  history: Hash64 | null = null,
+  chain: Hash64 | null = null,
 ): AsyncGenerator<Buffer> {
   let checksum = 0;
   for await (const { kind, body, bytes } of blocks) {
     let block = bytes;
     if (kind === KIND.head)
       block = encodeBlockFrame(kind, encodeAs(headCodec, change(decodeAs(headCodec, body, 'head'))));
-    if (kind === KIND.extension && history !== null)
+    if (kind === KIND.extension && chain !== null)
       block = encodeBlockFrame(
         kind,
-        encodeAs(extensionCodec, { ...decodeAs(extensionCodec, body, 'extension'), history }),
+        encodeAs(extensionCodec, { ...decodeAs(extensionCodec, body, 'extension'), chain }),
       );
     if (kind === KIND.end) block = encodeBlockFrame(kind, encodeAs(endCodec, checksum));
     checksum = withBlock(checksum, block);

@@ -6,7 +6,7 @@
  * It hosts a node as packages/store/service does, without the key-value part.
  */
 import type { InitialMember, NodeOptions } from '../../src/context.js';
-import { ConfigurationHistory, trimConfigurations } from '../../src/configuration.js';
+import { ConfigurationSequence, trimConfigurations } from '../../src/configuration.js';
 import type { Message } from '../../src/messages.js';
 import type { PaxosInput, Role } from '../../src/input.js';
 import type { Ready } from '../../src/ready.js';
@@ -61,7 +61,7 @@ export class Replica {
   /** The last slot applied to the state. The state is durable immediately, so it is often ahead of the log. */
   applied: Slot = 0;
   /** The configurations in the state. */
-  configurations: ConfigurationHistory;
+  configurations: ConfigurationSequence;
   lives = 0;
 
   constructor(
@@ -70,7 +70,7 @@ export class Replica {
   ) {
     this.disk = new Disk(log);
     this.applied = log.chosenThrough;
-    this.configurations = new ConfigurationHistory(log.configurations);
+    this.configurations = new ConfigurationSequence(log.configurations);
   }
 
   get identity(): Identity {
@@ -85,7 +85,7 @@ export class Replica {
 
   install(slot: Slot, configurations: readonly ConfigurationAt[]): void {
     this.applied = slot;
-    this.configurations = new ConfigurationHistory(configurations);
+    this.configurations = new ConfigurationSequence(configurations);
   }
 
   /** The node; throws while the replica is down. */

@@ -5,7 +5,7 @@
  * Records are interned, so equal records have the same number, and the effect of a message on a record is memoized.
  */
 import type { Acceptor } from '../../src/acceptor.js';
-import { ConfigurationHistory } from '../../src/configuration.js';
+import { ConfigurationSequence } from '../../src/configuration.js';
 import { InvariantError } from '../../src/invariant.js';
 import type { Learner } from '../../src/learner.js';
 import type { PromiseMessage } from '../../src/messages.js';
@@ -261,11 +261,11 @@ export class Replicas {
     const out = new Outbox();
     // If chosenThrough is not on disk yet, it is persisted with the next write.
     if (memory.mark > synced.mark) out.persistChosenThrough(memory.mark);
-    const history = new ConfigurationHistory(this.scope.initialConfigurations);
-    const acceptor = new this.parts.acceptor(log, history, out);
+    const configurations = new ConfigurationSequence(this.scope.initialConfigurations);
+    const acceptor = new this.parts.acceptor(log, configurations, out);
     const learner = new this.parts.learner(
       { ...log, accepted: [] },
-      history,
+      configurations,
       () => acceptor,
       out,
       () => 0,

@@ -4,7 +4,7 @@
  * test.
  */
 import assert from 'node:assert/strict';
-import { ConfigurationHistory } from '../../src/configuration.js';
+import { ConfigurationSequence } from '../../src/configuration.js';
 import type { Message } from '../../src/messages.js';
 import type {
   Ballot,
@@ -31,7 +31,7 @@ interface Ballots {
 export class Oracle {
   /** For each slot, the value that a quorum accepted at one ballot. */
   readonly chosen = new Map<Slot, string>();
-  readonly history = new ConfigurationHistory([]);
+  readonly configurations = new ConfigurationSequence([]);
   /** The highest slot that any replica has learned. */
   learnedThrough: Slot = 0;
   private chosenThrough: Slot = 0;
@@ -125,7 +125,7 @@ export class Oracle {
     if (!votes) ballots.set(keyOf(ballot), (votes = { text: textOf(value), value, voters: new Set() }));
     assert.equal(votes.text, textOf(value), `S4: two values accepted in slot ${slot} at ${keyOf(ballot)}`);
     votes.voters.add(voterOf(identity));
-    const configuration = slot === 1 ? configurationIn(value) : this.history.at(slot);
+    const configuration = slot === 1 ? configurationIn(value) : this.configurations.at(slot);
     if (!configuration || !isMajority(configuration, votes.voters)) return;
     const before = this.chosen.get(slot);
     assert.ok(
@@ -145,7 +145,7 @@ export class Oracle {
       value = this.chosenValues.get(this.chosenThrough + 1)
     ) {
       this.chosenThrough += 1;
-      if (value.type === 'configuration') this.history.add(this.chosenThrough, value.configuration);
+      if (value.type === 'configuration') this.configurations.add(this.chosenThrough, value.configuration);
     }
   }
 }

@@ -201,7 +201,7 @@ class Storm {
   private wipeOne(): void {
     const { cluster } = this;
     const victim = this.pick(cluster.replicas);
-    const { latest, all } = cluster.oracle.history;
+    const { latest, all } = cluster.oracle.configurations;
     const lost = cluster.replicas.filter((replica) => replica.lives > 0 || replica === victim).length;
     if (!latest && lost * 2 >= cluster.replicas.length) return;
     const pending = this.proposed.filter((configuration) => configuration.replaces === latest?.slot);
@@ -221,7 +221,7 @@ class Storm {
   private reconfigure(): void {
     const { cluster, weather } = this;
     const leader = cluster.leaders.find((id) => cluster.node(id).canPropose);
-    const latest = leader === undefined ? undefined : cluster.node(leader).history.latest;
+    const latest = leader === undefined ? undefined : cluster.node(leader).configurations.latest;
     if (leader === undefined || !latest) return;
     const { configuration, slot } = latest;
     const changed = this.pick(configuration.members);

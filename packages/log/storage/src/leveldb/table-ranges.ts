@@ -11,7 +11,7 @@ const STEP_BYTES_MAX = 64 * 1024 * 1024;
  * Ranges with less data than this between them share a compaction. Even for a single key, LevelDB rewrites up to ten
  * tables per level, and each manual compaction adds a table with the latest writes, which usually overlaps all others.
  */
-const GAP_BYTES_MAX = 32 * 1024 * 1024;
+const DISTANCE_BYTES_MAX = 32 * 1024 * 1024;
 
 export function userKeyOf(internalKey: Buffer): Buffer {
   return internalKey.subarray(0, -TRAILER_BYTES);
@@ -62,10 +62,14 @@ export function planCompactions(tables: readonly LiveTable[], ranges: readonly K
 
   const steps: { gte: Buffer; lt: Buffer; bytes: number }[] = [];
   for (const { gte, lt } of ranges) {
-    const gapBytes = takeBelow(gte).reduce((sum, { bytes }) => sum + bytes, 0);
+    const distanceBytes = takeBelow(gte).reduce((sum, { bytes }) => sum + bytes, 0);
     let step = steps.at(-1);
-    if (step !== undefined && gapBytes <= GAP_BYTES_MAX && step.bytes + gapBytes <= STEP_BYTES_MAX)
-      step.bytes += gapBytes;
+    if (
+      step !== undefined &&
+      distanceBytes <= DISTANCE_BYTES_MAX &&
+      step.bytes + distanceBytes <= STEP_BYTES_MAX
+    )
+      step.bytes += distanceBytes;
     else {
       step = { gte, lt, bytes: 0 };
       steps.push(step);

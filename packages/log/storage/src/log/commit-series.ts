@@ -4,7 +4,7 @@
  * commit record "owns" a record until a later write replaces or deletes that record. The index tells which version of a
  * record must be on disk, and which commit records can be deleted.
  *
- * The series has no gaps from `oldest` to `last`. A commit record is removed only if it is the oldest and owns nothing.
+ * The series is consecutive from `oldest` to `last`. A commit record is removed only if it is the oldest and owns nothing.
  */
 import type { Slot } from '@kvd/paxos';
 import type { CommitNumber, CommitRecord } from './log-records.js';

@@ -195,7 +195,7 @@ function emptyHead(): StoredLogHead {
 }
 
 /**
- * Reads all commit records, and checks that their numbers have no gap and that the last commit record agrees with the
+ * Reads all commit records, and checks that their numbers are consecutive and that the last commit record agrees with the
  * head.
  */
 function readSeries(

@@ -16,7 +16,7 @@ import {
   type RecoveredLog,
   type Slot,
 } from '@kvd/paxos';
-import type { Done, LogHistory, LogStore, ReadSource, ScannedPage } from '@kvd/log-core';
+import type { Done, LogMaintenance, LogStore, ReadSource, ScannedPage } from '@kvd/log-core';
 import { type Coroutine, run } from '../coroutines.js';
 import type { CompactableStore } from '../database/ordered-store.js';
 import { Reclaimer } from '../database/reclaimer.js';
@@ -59,8 +59,8 @@ const GROWTH_FACTOR = 1.5;
 /** LevelDB is also compacted after this many deletions. Otherwise each start would replay them from its own log file. */
 const DELETIONS_PER_COMPACTION = 32_768;
 
-export class OrderedLogStore implements LogStore, LogHistory {
-  readonly history: LogHistory = this;
+export class OrderedLogStore implements LogStore, LogMaintenance {
+  readonly maintenance: LogMaintenance = this;
   /** What was loaded from disk at startup or by the last reload. Writes do not update it. */
   recovered: RecoveredLog;
   /** State after the last successful write. */
@@ -150,7 +150,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
     });
   }
 
-  /** See LogHistory. A scan that arrives during a reload waits for the reload to finish. */
+  /** See LogMaintenance. A scan that arrives during a reload waits for the reload to finish. */
   scan(
     fromSlot: Slot,
     throughSlot: Slot,

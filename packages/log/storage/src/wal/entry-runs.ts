@@ -9,7 +9,7 @@ import { checkedEntryAt } from './segment-format.js';
 import { type ByteRange, MissingSegmentError, type WalFiles } from './wal-files.js';
 
 /** Entries that are no further apart than this share one read, of at most RUN_BYTES_MAX. */
-const GAP_BYTES_MAX = 8192;
+const DISTANCE_BYTES_MAX = 8192;
 const RUN_BYTES_MAX = 4 * 1024 * 1024;
 
 /** Entries that follow each other in one segment. */
@@ -28,12 +28,12 @@ class EntryRun implements ByteRange {
 
   /** Returns false if the entry does not belong to this run. */
   add(pointer: EntryPointer): boolean {
-    const gap = pointer.offset - this.end;
+    const distanceBytes = pointer.offset - this.end;
     const end = pointer.offset + pointer.length;
     if (
       pointer.segment !== this.segment ||
-      gap < 0 ||
-      gap > GAP_BYTES_MAX ||
+      distanceBytes < 0 ||
+      distanceBytes > DISTANCE_BYTES_MAX ||
       end - this.start > RUN_BYTES_MAX
     )
       return false;

@@ -73,7 +73,7 @@ function* clearExcept(
     bytes = yield* wait<Buffer>((done) => files.read(segment, { start: 0, end }, done));
   } catch (error) {
     if (!isDamage(error)) throw error;
-    return yield* wait((done) => files.clear(segment, gapsBetween(kept, end), done));
+    return yield* wait((done) => files.clear(segment, rangesBetween(kept, end), done));
   }
   // A frame with only live entries is not touched, which saves a write for each.
   const liveOffsets = new Set(live.map(({ offset }) => offset));
@@ -85,19 +85,21 @@ function* clearExcept(
   for (const frame of frames)
     if (frame.isComplete && frame.update.entries.every(({ offset }) => liveOffsets.has(offset)))
       kept.push({ start: frame.offset, end: frame.end.offset });
-  const dirty = gapsBetween(kept, bytes.length).filter((gap) => !isZero(bytes.subarray(gap.start, gap.end)));
+  const dirty = rangesBetween(kept, bytes.length).filter(
+    (range) => !isZero(bytes.subarray(range.start, range.end)),
+  );
   // Also without ranges: an earlier purge may have cleared them without a sync.
   yield* wait((done) => files.clear(segment, dirty, done));
 }
 
-function gapsBetween(ranges: readonly ByteRange[], end: number): ByteRange[] {
-  const gaps: ByteRange[] = [];
+function rangesBetween(ranges: readonly ByteRange[], end: number): ByteRange[] {
+  const between: ByteRange[] = [];
   let start = FIRST_FRAME_OFFSET;
   for (const range of [...ranges.toSorted((a, b) => a.start - b.start), { start: end, end }]) {
-    if (range.start > start) gaps.push({ start, end: range.start });
+    if (range.start > start) between.push({ start, end: range.start });
     start = Math.max(start, range.end);
   }
-  return gaps;
+  return between;
 }
 
 const isZero = (bytes: Buffer): boolean => bytes[0] === 0 && bytes.subarray(1).equals(bytes.subarray(0, -1));

@@ -71,13 +71,13 @@ export class WriteAheadLog {
     else this.append(batch, done);
   }
 
-  /** See LogHistory. The slot must be chosen by a write that has completed. */
+  /** See LogMaintenance. The slot must be chosen by a write that has completed. */
   markHistory(throughSlot: Slot): void {
     this.historyThrough = Math.max(this.historyThrough, throughSlot);
     if (this.hasUnrecordedHistory) this.queueCheckpoint();
   }
 
-  /** See LogHistory. */
+  /** See LogMaintenance. */
   repair(copies: readonly SlotEntry[], done: Done<void>): void {
     this.queue.run(this.storeCopies(copies), done);
   }

@@ -46,8 +46,8 @@ export class SlowLog implements LogStore {
     });
   }
 
-  get history(): LogStore['history'] {
-    return this.#log.history;
+  get maintenance(): LogStore['maintenance'] {
+    return this.#log.maintenance;
   }
 
   read(...args: Parameters<LogStore['read']>): void {

@@ -12,7 +12,7 @@
  */
 import {
   type ClusterId,
-  ConfigurationHistory,
+  ConfigurationSequence,
   formatBallot,
   type Incarnation,
   isVoterOf,
@@ -165,7 +165,7 @@ export function describePlan(
   skipped: readonly SkippedCommand[],
 ): RecoveryPlan {
   const { knownThrough, provenThrough, unseen, configurations } = analysis;
-  const history = new ConfigurationHistory(configurations);
+  const sequence = new ConfigurationSequence(configurations);
   const lastRecoveredSlot = replayed?.state.appliedThrough ?? 0;
   const slots = analysis.slots.map((slot) => planSlot(slot, replayed));
   const outOfReach =
@@ -180,10 +180,10 @@ export function describePlan(
   const revisionBeforeFirstSkip = skipped[0]?.afterRevision ?? Number.POSITIVE_INFINITY;
   return {
     clusterId: survivors.find(({ clusterId }) => clusterId !== '')?.clusterId ?? '',
-    alpha: history.alpha,
+    alpha: sequence.alpha,
     nothingLost,
-    directories: survivors.map((survivor) => planDirectory(survivor, history, knownThrough)),
-    voters: votersAt(survivors, history, knownThrough + 1),
+    directories: survivors.map((survivor) => planDirectory(survivor, sequence, knownThrough)),
+    voters: votersAt(survivors, sequence, knownThrough + 1),
     knownThrough,
     provenThrough,
     knownWallMs: replayed?.wallMs ?? null,
@@ -229,12 +229,12 @@ function planSlot(slotVerdict: SlotVerdict, replayed: RecoveryReplayResult | nul
 
 function planDirectory(
   survivor: Survivor,
-  history: ConfigurationHistory,
+  sequence: ConfigurationSequence,
   knownThrough: Slot,
 ): PlannedDirectory {
   const { directory, identity, logDamage, stateDamage, repairedStateDamage } = survivor;
   const { promised, chosenThrough, truncatedThrough, state } = survivor;
-  const configuration = history.at(knownThrough + 1);
+  const configuration = sequence.at(knownThrough + 1);
   const member = identity && configuration ? memberOf(configuration, identity) : undefined;
   return {
     directory,
@@ -260,10 +260,10 @@ function planDirectory(
 
 function votersAt(
   survivors: readonly Survivor[],
-  history: ConfigurationHistory,
+  sequence: ConfigurationSequence,
   slot: Slot,
 ): RecoveryPlan['voters'] {
-  const configuration = history.at(slot);
+  const configuration = sequence.at(slot);
   if (configuration === null) return null;
   const intact = survivors.filter(
     ({ logDamage, identity }) => logDamage === null && identity && isVoterOf(configuration, identity),

@@ -128,7 +128,7 @@ export class ReplicaPurger {
   whyNotReady(target: PurgeTarget): string {
     const { log, state } = this.deps;
     if (log.slots.hasFailed) return 'its log has failed';
-    if (log.serving.refusal !== null) return 'its state is being repaired';
+    if (log.trust.refusal !== null) return 'its state is being repaired';
     // The snapshot may be older than the erasure.
     if (log.state.isReceivingSnapshot) return 'it is receiving a snapshot';
     // Even if the log is truncated, the archiver may need the spool, which the rewrite deletes.

@@ -7,7 +7,7 @@
  * outputs.
  */
 import {
-  type ConfigurationHistory,
+  type ConfigurationSequence,
   type ConfirmedRead,
   formatBallot,
   type Identity,
@@ -32,15 +32,15 @@ export function withCore(BrokenCore: typeof PaxosNode): ReplicaOverrides {
   return { core: (options, log) => new BrokenCore(options, log) };
 }
 
-/** `patch` replaces methods of the configuration history that the core uses. */
-export function withHistory(
-  patch: (history: ConfigurationHistory) => void,
+/** `patch` replaces methods of the sequence of configurations that the core uses. */
+export function withConfigurations(
+  patch: (configurations: ConfigurationSequence) => void,
   rules: Partial<Rules> = {},
 ): ReplicaOverrides {
   return {
     core: (options, log) => {
       const core = new PaxosNode({ ...options, rules }, log);
-      patch(core.history);
+      patch(core.configurations);
       return core;
     },
   };
@@ -74,9 +74,9 @@ export class EntryOmittingCore extends PaxosNode {
 export class IncarnationBlindCore extends PaxosNode {
   constructor(options: NodeOptions, log: RecoveredLog) {
     super(options, log);
-    const { history } = this;
-    const isVoterFrom = history.isVoterFrom.bind(history);
-    history.isVoterFrom = (slot, identity) => isVoterFrom(slot, this.memberWithSameId(identity));
+    const { configurations } = this;
+    const isVoterFrom = configurations.isVoterFrom.bind(configurations);
+    configurations.isVoterFrom = (slot, identity) => isVoterFrom(slot, this.memberWithSameId(identity));
   }
 
   override step(input: PaxosInput): void {
@@ -88,7 +88,7 @@ export class IncarnationBlindCore extends PaxosNode {
   }
 
   private memberWithSameId(identity: Identity): Identity {
-    const members = this.history.latest?.configuration.members ?? [];
+    const members = this.configurations.latest?.configuration.members ?? [];
     const member = members.find(({ replicaId }) => replicaId === identity.replicaId);
     return member ? { replicaId: member.replicaId, incarnation: member.incarnation } : identity;
   }
@@ -114,7 +114,7 @@ export class DoubleCountingCore extends PaxosNode {
       const voteOf = ({ incarnation }: Identity): string =>
         `${formatBallot(message.ballot)} ${slot} ${incarnation}`;
       if (this.counted.has(voteOf(from))) {
-        const members = this.history.latest?.configuration.members ?? [];
+        const members = this.configurations.latest?.configuration.members ?? [];
         const other = members.find((member) => !this.counted.has(voteOf(member)));
         if (other === undefined) continue;
         this.counted.add(voteOf(other));

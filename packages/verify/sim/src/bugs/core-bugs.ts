@@ -21,8 +21,8 @@ import type { Bug } from './bug.js';
 function smallQuorum(name: string, replicas: number): Bug {
   const rules = withRules({
     // `countedBy` returns the configuration by which the votes for a slot are counted.
-    countedBy: (history, slot) => {
-      const configuration = history.at(slot);
+    countedBy: (configurations, slot) => {
+      const configuration = configurations.at(slot);
       if (configuration === null) return null;
       return { ...configuration, acceptQuorum: majorityOf(votersOf(configuration).length) - 1 };
     },

@@ -46,7 +46,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
       wrap(
         stateManager.logKeeper.truncator,
         'earlyBound',
-        (earlyBound) => () => earlyBound(ports.state.durableThrough - node.history.alpha),
+        (earlyBound) => () => earlyBound(ports.state.durableThrough - node.configurations.alpha),
       );
     },
   },

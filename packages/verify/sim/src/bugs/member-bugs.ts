@@ -8,7 +8,7 @@
  * - `replica` and `state` are hooks that patch the replica and its state machine (the "state").
  * - `withRules()` replaces decision functions of the Paxos core. For example, `countedBy` returns the configuration by
  *   which the votes for a slot are counted. `withCore()` replaces the whole core.
- * - `withHistory()` patches the core's list of configurations. `history.at(slot)` is the one in force in that slot.
+ * - `withConfigurations()` patches the core's list of configurations. `history.at(slot)` is the one in force in that slot.
  * - `wrap(object, name, (original) => replacement)` replaces a method, and `overrideProperty()` replaces a property.
  *
  * A new configuration (set of members) takes effect `alpha` slots after the slot in which it is chosen. A witness votes
@@ -18,24 +18,24 @@
  * A witness that lags behind a peer's truncated log needs no snapshot. It "skips" to the peer's truncation point
  * without receiving the slots in between. That is safe only if every data voter has those slots.
  */
-import { type Configuration, type ConfigurationHistory, phase2Size, type Slot, votersOf } from '@kvd/paxos';
+import { type Configuration, type ConfigurationSequence, phase2Size, type Slot, votersOf } from '@kvd/paxos';
 import type { Replica } from '@kvd/store-service';
 import { StateSnapshot } from '@kvd/state';
-import { IncarnationBlindCore, withCore, withHistory, withRules } from './broken-cores.js';
+import { IncarnationBlindCore, withCore, withConfigurations, withRules } from './broken-cores.js';
 import type { Bug } from './bug.js';
 import { overrideProperty, wrap } from './patch.js';
 
 /** The predecessor of the configuration in force in the slot. Falls back to the one in force if none is known. */
-function configurationBefore(history: ConfigurationHistory, slot: Slot): Configuration | null {
-  const current = history.at(slot);
-  const index = history.all.findIndex(({ configuration }) => configuration === current);
-  return history.all[index - 1]?.configuration ?? current;
+function configurationBefore(configurations: ConfigurationSequence, slot: Slot): Configuration | null {
+  const current = configurations.at(slot);
+  const index = configurations.all.findIndex(({ configuration }) => configuration === current);
+  return configurations.all[index - 1]?.configuration ?? current;
 }
 
 /** The slot's configuration plus the voters that it removed, with the size of the accept (phase 2) quorum unchanged. */
-function withRemovedMembers(history: ConfigurationHistory, slot: Slot): Configuration | null {
-  const current = history.at(slot);
-  const previous = configurationBefore(history, slot);
+function withRemovedMembers(configurations: ConfigurationSequence, slot: Slot): Configuration | null {
+  const current = configurations.at(slot);
+  const previous = configurationBefore(configurations, slot);
   if (current === null || previous === null || previous === current) return current;
   const removed = votersOf(previous).filter(
     ({ replicaId }) => !current.members.some((member) => member.replicaId === replicaId),
@@ -44,14 +44,15 @@ function withRemovedMembers(history: ConfigurationHistory, slot: Slot): Configur
 }
 
 /** Lets former members vote, and sends them the proposals. */
-function keepRemovedMembers(history: ConfigurationHistory): void {
+function keepRemovedMembers(configurations: ConfigurationSequence): void {
   wrap(
-    history,
+    configurations,
     'isVoterFrom',
-    (isVoterFrom) => (slot, identity) => isVoterFrom(slot, identity) || history.listsMember(identity),
+    (isVoterFrom) => (slot, identity) => isVoterFrom(slot, identity) || configurations.listsMember(identity),
   );
-  wrap(history, 'replicasFrom', (replicasFrom) => (slot) => {
-    const voterIds = withRemovedMembers(history, slot)?.members.map(({ replicaId }) => replicaId) ?? [];
+  wrap(configurations, 'replicasFrom', (replicasFrom) => (slot) => {
+    const voterIds =
+      withRemovedMembers(configurations, slot)?.members.map(({ replicaId }) => replicaId) ?? [];
     return [...new Set([...replicasFrom(slot), ...voterIds])];
   });
 }
@@ -75,7 +76,9 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a configuration takes effect in the next slot instead of alpha slots later',
     replicas: 3,
     scenario: 'members-come-and-go',
-    ...withHistory((history) => wrap(history, 'at', (at) => (slot) => at(slot + history.alpha - 1))),
+    ...withConfigurations((configurations) =>
+      wrap(configurations, 'at', (at) => (slot) => at(slot + configurations.alpha - 1)),
+    ),
   },
   {
     name: 'old-quorum',
@@ -131,7 +134,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a replica that was removed votes until it stops, and its votes count',
     replicas: 3,
     scenario: 'members-come-and-go',
-    ...withHistory(keepRemovedMembers, { countedBy: withRemovedMembers }),
+    ...withConfigurations(keepRemovedMembers, { countedBy: withRemovedMembers }),
   },
   {
     name: 'witness-cuts-too-far',
@@ -235,8 +238,12 @@ export const MEMBER_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'members-come-and-go',
     // `trim()` discards the configurations that are no longer needed once the log is truncated through a slot.
-    ...withHistory((history) =>
-      wrap(history, 'trim', (trim) => (truncatedThrough) => trim(truncatedThrough + history.alpha - 1)),
+    ...withConfigurations((configurations) =>
+      wrap(
+        configurations,
+        'trim',
+        (trim) => (truncatedThrough) => trim(truncatedThrough + configurations.alpha - 1),
+      ),
     ),
   },
 ];

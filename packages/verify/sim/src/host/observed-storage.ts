@@ -41,10 +41,10 @@ export function observeLog(log: LogStore, identity: Identity, host: StorageProce
       });
       done(error, entries);
     });
-  const { history } = log;
-  const markHistory = history?.markHistory.bind(history);
-  if (history !== undefined)
-    history.markHistory = (slot) => {
+  const { maintenance } = log;
+  const markHistory = maintenance?.markHistory.bind(maintenance);
+  if (maintenance !== undefined)
+    maintenance.markHistory = (slot) => {
       world.guard(() => protocol.onHistory(identity, slot));
       markHistory?.(slot);
     };

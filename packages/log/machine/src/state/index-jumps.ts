@@ -8,39 +8,39 @@
  *   apart no better, so the step is random: two clusters of n commands then share an index with a probability of 2n in 10^12.
  *
  * A reader's *position* is the index after which it continues.
- * Rule: a position is accepted only if this history has the same commands through it as the one that the reader has seen.
- * Why safe: the positions of lost commands lie in a gap, or beyond the last command (entry-reader.ts). A replay with `skip` keeps the
- *   indexes, and changes the state at them. So its last index is no position, and that state gets the last index of the gap instead.
+ * Rule: a position is accepted only if this lineage has the same commands through it as the one that the reader has seen.
+ * Why safe: the positions of lost commands were jumped over, or lie beyond the last command (entry-reader.ts). A replay with `skip` keeps the
+ *   indexes, and changes the state at them. So its last index is no position, and that state gets the last index that was jumped over instead.
  */
 import { type Decoded, KvdError, list, record, uint } from '@kvd/protocol';
 
 const INDEXES_PER_MS = 1_000;
-/** The smallest gap if the clock is wrong, and how much larger it may be. */
+/** The smallest jump if the clock is wrong, and how much larger it may be. */
 const FALLBACK_STEP = 1_000_000_000;
 const FALLBACK_SPREAD = 1_000_000_000_000;
 /** The year 2200. A later time would leave too few safe integers. */
 const CLOCK_MS_MAX = Date.UTC(2200, 0);
-const GAPS_MAX = 65_536;
+const JUMPS_MAX = 65_536;
 
 /** No command has an index between these two. */
-const gapCodec = record('gap', { lastIndex: uint('index'), nextIndex: uint('index') });
-export const gapsCodec = list('gaps', GAPS_MAX, gapCodec);
+const jumpCodec = record('jump', { lastIndex: uint('index'), nextIndex: uint('index') });
+export const jumpsCodec = list('jumps', JUMPS_MAX, jumpCodec);
 
-export class IndexGaps {
+export class IndexJumps {
   /** In ascending order. */
-  all: readonly Decoded<typeof gapCodec>[] = [];
-  /** The last index of the latest replay with `skip` that has led to this state, or 0. Requires the capability `rewritten-history`. */
+  all: readonly Decoded<typeof jumpCodec>[] = [];
+  /** The last index of the latest replay with `skip` that has led to this state, or 0. Requires the capability `rewritten-indexes`. */
   rewrittenThrough = 0;
 
-  /** A gap that no command has followed is extended. */
+  /** A jump that no command has followed is extended. */
   add(lastIndex: number, nextIndex: number): void {
-    this.all = [...this.all.filter((gap) => gap.lastIndex < lastIndex), { lastIndex, nextIndex }];
+    this.all = [...this.all.filter((jump) => jump.lastIndex < lastIndex), { lastIndex, nextIndex }];
   }
 
   /** The index of the command that follows the last one. */
   after(lastIndex: number): number {
-    const gap = this.all.at(-1);
-    return gap?.lastIndex === lastIndex ? gap.nextIndex : lastIndex + 1;
+    const jump = this.all.at(-1);
+    return jump?.lastIndex === lastIndex ? jump.nextIndex : lastIndex + 1;
   }
 
   /**
@@ -66,7 +66,7 @@ export class IndexGaps {
 
   /** True if a reader that asks for this index has seen a command that this cluster lacks. */
   isLost(from: number): boolean {
-    return this.gapWithPredecessorOf(from) !== undefined;
+    return this.jumpOverPredecessorOf(from) !== undefined;
   }
 
   /** The index at which a reader begins that has seen nothing, if the commands before this one are gone. */
@@ -76,9 +76,9 @@ export class IndexGaps {
 
   /** The index at which a reader continues that asks for this one. @throws KvdError KVD_COMPACTED if isLost() */
   resume(from: number): number {
-    const gap = this.gapWithPredecessorOf(from);
-    if (gap === undefined) return this.begin(from);
-    const { lastIndex, nextIndex } = gap;
+    const jump = this.jumpOverPredecessorOf(from);
+    if (jump === undefined) return this.begin(from);
+    const { lastIndex, nextIndex } = jump;
     if (this.isRewritten(lastIndex))
       throw foreignPositionError(from, `a point-in-time recovery to index ${lastIndex} has skipped commands`);
     const message = `command ${from - 1} is not in this log, which was restored or recovered to index ${lastIndex}; discard what was derived from later commands, and continue from index ${nextIndex}`;
@@ -97,7 +97,7 @@ export class IndexGaps {
     return index > 0 && index === this.rewrittenThrough;
   }
 
-  private gapWithPredecessorOf(from: number): Decoded<typeof gapCodec> | undefined {
+  private jumpOverPredecessorOf(from: number): Decoded<typeof jumpCodec> | undefined {
     const position = from - 1;
     return this.all.find(
       ({ lastIndex, nextIndex }) =>
