@@ -1,4 +1,4 @@
-/** Runs an application's own state machine on the replicated log, without I/O. Begin with machine-replica.ts. */
+/** Runs an application's own state machine on the replicated log, without I/O. README.md says where to begin reading. */
 export type * from './api.js';
 export { checkUnknownOutcomes, withKnownOutcome } from './calls/entry-reader.js';
 export { ClientSubmitter, type RemoteClient, type SessionRequest } from './clients/client-submitter.js';
@@ -29,11 +29,11 @@ export {
   MachineDriver,
   runInTransaction,
   synchronous,
-} from './state/machine-driver.js';
-export { ClientSessions } from './state/client-sessions.js';
-export { isMirrorFile } from './state/index-files.js';
+} from './driver/machine-driver.js';
+export { ClientSessions } from './deduplication/client-sessions.js';
+export { isMirrorFile } from './command-index/index-files.js';
 export { MachineState } from './state/machine-state.js';
-export { headIn } from './state/snapshot-file.js';
+export { headIn } from './snapshots/snapshot-file.js';
 export { decodeValue, encodeValue } from '@kvd/protocol/machine';
 export { entryCodec, machinePeerCodec } from './wire.js';
 export { untilAborted } from './until-aborted.js';

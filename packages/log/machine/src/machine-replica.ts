@@ -44,9 +44,9 @@ import { CHECK_THE_PROGRAM, MachineService, placeOf } from './machine-service.js
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { checkRecovered } from './recovery-check.js';
 import { createRequest, isCaughtUp, type MachineRequest, sendRequest } from './requests.js';
-import { checkMachine, MachineError } from './state/machine-driver.js';
+import { checkMachine, MachineError } from './driver/machine-driver.js';
 import { MachineState } from './state/machine-state.js';
-import { newSessionId } from './state/sessions.js';
+import { newSessionId } from './deduplication/sessions.js';
 import { machinePeerCodec, type Message, type Request } from './wire.js';
 
 /** How long stop() waits for pending calls. */

@@ -1,8 +1,8 @@
 /** Decides whether a replica may go on with what it has recovered from its disk, and says what to do if it may not. */
 import type { LogHandle } from '@kvd/log-core';
 import { KvdError } from '@kvd/protocol';
-import { INITIAL_SNAPSHOT } from './state/initial-snapshot.js';
-import { MachineError } from './state/machine-driver.js';
+import { INITIAL_SNAPSHOT } from './snapshots/initial-snapshot.js';
+import { MachineError } from './driver/machine-driver.js';
 import type { MachineState } from './state/machine-state.js';
 
 /** Called after the replay. @throws KvdError */

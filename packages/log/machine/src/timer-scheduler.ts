@@ -12,9 +12,9 @@ import type { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import type { MachinePorts } from './ports.js';
 import { proposeHere } from './requests.js';
-import type { EncodedTimer } from './state/machine-driver.js';
+import type { EncodedTimer } from './driver/machine-driver.js';
 import type { MachineState } from './state/machine-state.js';
-import { newSessionId } from './state/sessions.js';
+import { newSessionId } from './deduplication/sessions.js';
 import { valueForCluster } from '@kvd/protocol/machine';
 
 /** A timer that its command has not changed is repeated after this long, and then half as often each time. */

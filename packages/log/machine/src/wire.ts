@@ -24,8 +24,8 @@ import {
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX, sessionFields } from '@kvd/protocol/machine';
-import { pageCodec } from './state/index-records.js';
-import { runsCodec } from './state/outcome-runs.js';
+import { pageCodec } from './command-index/index-records.js';
+import { runsCodec } from './outcomes/outcome-runs.js';
 
 export const GROUP_COMMANDS_MAX = 512;
 export const SNAPSHOT_BLOCK_BYTES_MAX = 2 * 1024 * 1024;

@@ -8,9 +8,9 @@ import { SentGroups } from '../src/calls/sent-groups.js';
 import { Rejection } from '../src/machine.js';
 import type { MachineFiles } from '../src/ports.js';
 import { createOfflineApplier } from '../src/recovery/offline-applier.js';
-import { MachineDriver } from '../src/state/machine-driver.js';
+import { MachineDriver } from '../src/driver/machine-driver.js';
 import { EMPTY_HEAD, Metadata } from '../src/state/metadata.js';
-import { SESSION_IDLE_MS } from '../src/state/sessions.js';
+import { SESSION_IDLE_MS } from '../src/deduplication/sessions.js';
 import { encodedGroupCodec } from '../src/wire.js';
 
 /** A replica whose machine is a list. It returns the list itself, and rejects 'bad'. */

@@ -1,6 +1,6 @@
 /** The limits of the clients' sessions, and what a snapshot keeps of them. */
 import t from 'tap';
-import { type ClientSession, ClientSessions } from '../src/state/client-sessions.js';
+import { type ClientSession, ClientSessions } from '../src/deduplication/client-sessions.js';
 
 const keyOf = (name: string): string => name.repeat(32);
 

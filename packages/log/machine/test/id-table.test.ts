@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { IDEMPOTENCY_TTL_MS } from '@kvd/protocol';
 import { test } from 'tap';
-import { fingerprintOf, IdTable, isSameCommand } from '../src/state/id-table.js';
+import { fingerprintOf, IdTable, isSameCommand } from '../src/deduplication/id-table.js';
 
 test('an id is found for exactly its lifetime, also in a copy, and its memory is then freed', async (t) => {
   const count = 20_000;

@@ -1,8 +1,8 @@
 /** The voters' outcomes decide which one is agreed, and tables of outcomes behave like a map. */
 import { test } from 'tap';
-import { ALL, IndexSet } from '../src/state/index-set.js';
-import { ACCEPTED, OutcomeTable, type RecordedOutcome } from '../src/state/outcome-runs.js';
-import { tally, type Voter } from '../src/state/outcome-voting.js';
+import { ALL, IndexSet } from '../src/outcomes/index-set.js';
+import { ACCEPTED, OutcomeTable, type RecordedOutcome } from '../src/outcomes/outcome-runs.js';
+import { tally, type Voter } from '../src/outcomes/outcome-voting.js';
 
 const REJECTED: RecordedOutcome = { isRejected: true, rejection: null };
 const COMMAND = { first: 7, end: 8 };

@@ -1,7 +1,7 @@
 /** Snapshots are written and loaded one at a time, and the writing of one can be canceled. */
 import { test } from 'tap';
-import { MachineError } from '../src/state/machine-driver.js';
-import { SnapshotQueue } from '../src/state/snapshot-queue.js';
+import { MachineError } from '../src/driver/machine-driver.js';
+import { SnapshotQueue } from '../src/snapshots/snapshot-queue.js';
 
 test('work begins only when the earlier work has ended, also by failing', async (t) => {
   const queue = new SnapshotQueue(() => t.fail());

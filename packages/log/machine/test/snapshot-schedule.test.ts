@@ -1,6 +1,6 @@
 /** Snapshots cost a bounded share of the work, however large the state is and however fast the log grows. */
 import { test } from 'tap';
-import { SnapshotSchedule } from '../src/state/snapshot-schedule.js';
+import { SnapshotSchedule } from '../src/snapshots/snapshot-schedule.js';
 
 const MIB = 1024 * 1024;
 const BATCH = { type: 'batch', bytes: new Uint8Array(MIB) } as const;

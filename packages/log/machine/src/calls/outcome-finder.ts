@@ -7,7 +7,7 @@ import type { ReplicaId } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
 import { decodeOutcome, errorOf } from '@kvd/protocol/machine';
 import type { MachineState } from '../state/machine-state.js';
-import { PeerInquiry } from '../state/peer-inquiry.js';
+import { PeerInquiry } from '../peer-inquiry.js';
 import type { Message } from '../wire.js';
 import type { Call } from './call.js';
 

@@ -20,7 +20,11 @@ import {
   refusalOf,
 } from '@kvd/protocol/machine';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
-import { CLIENT_SESSIONS_MAX, type ClientSession, type ClientSessions } from '../state/client-sessions.js';
+import {
+  CLIENT_SESSIONS_MAX,
+  type ClientSession,
+  type ClientSessions,
+} from '../deduplication/client-sessions.js';
 import type { MachineState } from '../state/machine-state.js';
 import { type Entry, entryCodec, type Message } from '../wire.js';
 

@@ -9,7 +9,7 @@ import { crc32 } from 'node:zlib';
 import { KvdError } from '@kvd/protocol';
 import { decodeOutcome, type Outcome, rejected } from '@kvd/protocol/machine';
 import { Rejection } from '../machine.js';
-import type { AppliedSlot } from '../state/index-records.js';
+import type { AppliedSlot } from '../command-index/index-records.js';
 import type { Outcomes } from './source.js';
 
 export class SkipList {

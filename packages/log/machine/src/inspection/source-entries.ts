@@ -2,7 +2,7 @@
 import { KvdError } from '@kvd/protocol';
 import type { UncertainLogEntry } from '../api.js';
 import { entriesOf, holeError } from '../calls/entry-reader.js';
-import type { AppliedSlot } from '../state/index-records.js';
+import type { AppliedSlot } from '../command-index/index-records.js';
 import { type Base, basesOf, metadataOf } from './bases.js';
 import { isHole, numberedSlots, outcomesIn, type SlotSource, type SourceSlot } from './source.js';
 

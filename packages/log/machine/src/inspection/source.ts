@@ -4,9 +4,9 @@ import type { Slot, Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
 import { createNumberer } from '../recovery/offline-applier.js';
-import { type AppliedSlot, commandsOf, lackingIn, slotCodec } from '../state/index-records.js';
+import { type AppliedSlot, commandsOf, lackingIn, slotCodec } from '../command-index/index-records.js';
 import type { Metadata } from '../state/metadata.js';
-import { OutcomeTable } from '../state/outcome-runs.js';
+import { OutcomeTable } from '../outcomes/outcome-runs.js';
 import { entryCodec } from '../wire.js';
 import type { StoredSnapshot } from './stored-snapshot.js';
 

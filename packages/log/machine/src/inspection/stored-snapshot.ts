@@ -4,7 +4,7 @@ import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { readBackup } from '../recovery/backup-format.js';
 import type { Head, Metadata } from '../state/metadata.js';
-import { headIn, readBlocks, salvageMetadata } from '../state/snapshot-file.js';
+import { headIn, readBlocks, salvageMetadata } from '../snapshots/snapshot-file.js';
 
 export class StoredSnapshot {
   private verdict: Promise<string | null> | undefined;

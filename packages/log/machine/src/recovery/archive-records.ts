@@ -12,12 +12,12 @@ import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { encodeAs, supports } from '@kvd/protocol';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
-import { lackingIn, slotCodec } from '../state/index-records.js';
-import { ALL, type IndexRange, IndexSet, through } from '../state/index-set.js';
+import { lackingIn, slotCodec } from '../command-index/index-records.js';
+import { ALL, type IndexRange, IndexSet, through } from '../outcomes/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
-import { numberedFiles } from '../state/numbered-files.js';
-import type { OutcomeAgreement } from '../state/outcome-agreement.js';
-import { type OutcomeRun, rejectionBytesOf } from '../state/outcome-runs.js';
+import { numberedFiles } from '../files/numbered-files.js';
+import type { OutcomeAgreement } from '../outcomes/outcome-agreement.js';
+import { type OutcomeRun, rejectionBytesOf } from '../outcomes/outcome-runs.js';
 import { entryCodec, type Response } from '../wire.js';
 import { writeFile } from './new-cluster.js';
 

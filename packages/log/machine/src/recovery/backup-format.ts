@@ -3,7 +3,7 @@ import { isUint8Array } from 'node:util/types';
 import { KvdError } from '@kvd/protocol';
 import { type Block, type BlockFile, BlockReader, damaged, StoreError } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
-import { SnapshotVerifier } from '../state/snapshot-file.js';
+import { SnapshotVerifier } from '../snapshots/snapshot-file.js';
 
 export const BACKUP_MAGIC = Buffer.from('kvd/log backup 1\n');
 

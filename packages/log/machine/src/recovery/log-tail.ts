@@ -9,7 +9,7 @@ import {
   type SlotEntry,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import type { JournalContents } from '../state/apply-journal.js';
+import type { JournalContents } from '../files/apply-journal.js';
 import type { Head } from '../state/metadata.js';
 
 export interface LogTail {

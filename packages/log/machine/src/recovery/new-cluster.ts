@@ -35,12 +35,12 @@ import { encodeAs, KvdError, PAGE_BYTES_MAX, supports, versionOf } from '@kvd/pr
 import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
-import { APPLIED_PREFIX, ApplyJournal, copyOutcomes } from '../state/apply-journal.js';
-import { RESTORING } from '../state/machine-driver.js';
+import { APPLIED_PREFIX, ApplyJournal, copyOutcomes } from '../files/apply-journal.js';
+import { RESTORING } from '../driver/machine-driver.js';
 import { type Head, Metadata } from '../state/metadata.js';
-import { numberedFiles } from '../state/numbered-files.js';
-import { readBlocks, readMetadata, withHead } from '../state/snapshot-file.js';
-import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
+import { numberedFiles } from '../files/numbered-files.js';
+import { readBlocks, readMetadata, withHead } from '../snapshots/snapshot-file.js';
+import { PREFIX as SNAPSHOT_PREFIX } from '../snapshots/snapshot-store.js';
 import { entryCodec } from '../wire.js';
 import { readBackup } from './backup-format.js';
 import { tailOf } from './log-tail.js';

@@ -1,11 +1,11 @@
 /** Applies the slots of a log that is not running: no caller waits for an outcome, and nothing is written. */
 import type { SlotEntry } from '@kvd/paxos';
 import type { Machine } from '../machine.js';
-import { JournalContents } from '../state/apply-journal.js';
-import type { AppliedSlot } from '../state/index-records.js';
-import { type DriverFiles, MachineDriver } from '../state/machine-driver.js';
+import { JournalContents } from '../files/apply-journal.js';
+import type { AppliedSlot } from '../command-index/index-records.js';
+import { type DriverFiles, MachineDriver } from '../driver/machine-driver.js';
 import type { Metadata } from '../state/metadata.js';
-import { SESSION_IDLE_MS } from '../state/sessions.js';
+import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
 import { SlotApplier, type SlotApplierDependencies } from '../state/slot-applier.js';
 
 /** Has every version, and is never called. */

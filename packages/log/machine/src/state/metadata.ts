@@ -10,10 +10,10 @@ import {
 import type { Slot, Value } from '@kvd/paxos';
 import { type Decoded, record, supports, uint } from '@kvd/protocol';
 import { Hash64 } from '@kvd/storage';
-import { ClientSessions } from './client-sessions.js';
-import { IdTable } from './id-table.js';
+import { ClientSessions } from '../deduplication/client-sessions.js';
+import { IdTable } from '../deduplication/id-table.js';
 import { IndexJumps } from './index-jumps.js';
-import { Sessions } from './sessions.js';
+import { Sessions } from '../deduplication/sessions.js';
 
 export const headCodec = record('head', {
   slot: uint('slot'),

@@ -15,7 +15,7 @@
  * Why needed: the cluster counts on a member's disk from its admission on, so no peer may have a state any more.
  */
 import { type ConfigurationAt, type Identity, memberOf, type Slot, type Value } from '@kvd/paxos';
-import type { MachineDriver } from './machine-driver.js';
+import type { MachineDriver } from '../driver/machine-driver.js';
 import type { Head } from './metadata.js';
 
 export type ReplayBase = 'snapshot' | 'nothing' | 'damaged-snapshot' | 'snapshot-before-joining';

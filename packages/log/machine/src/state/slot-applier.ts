@@ -7,14 +7,14 @@ import { clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
 import { decodeOutcome, decodeValue, encodeOutcome, MISSING, type Outcome } from '@kvd/protocol/machine';
 import { type ClientGroup, type EncodedCommand, type Entry, entryCodec, type Group } from '../wire.js';
-import type { ApplyJournal, IdOutcome } from './apply-journal.js';
-import type { ClientSessions } from './client-sessions.js';
-import type { CommandIndex } from './command-index.js';
-import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from './id-table.js';
-import { FIRST_VERSION, type MachineDriver } from './machine-driver.js';
+import type { ApplyJournal, IdOutcome } from '../files/apply-journal.js';
+import type { ClientSessions } from '../deduplication/client-sessions.js';
+import type { CommandIndex } from '../command-index/command-index.js';
+import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from '../deduplication/id-table.js';
+import { FIRST_VERSION, type MachineDriver } from '../driver/machine-driver.js';
 import type { Metadata } from './metadata.js';
-import type { OutcomeLedger } from './outcome-ledger.js';
-import { ACCEPTED, bytesOf, type OutcomeRun } from './outcome-runs.js';
+import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
+import { ACCEPTED, bytesOf, type OutcomeRun } from '../outcomes/outcome-runs.js';
 
 /** A slot's record must fit into a message. Further commands are recorded as rejected, but without their Rejection. */
 const REJECTION_BYTES_PER_SLOT = 512 * 1024;

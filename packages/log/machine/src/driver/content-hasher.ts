@@ -3,7 +3,7 @@ import type { ContentHash } from '@kvd/log-core';
 import { messageOf } from '@kvd/protocol';
 import type { MachinePorts } from '../ports.js';
 import type { MachineDriver } from './machine-driver.js';
-import type { Head } from './metadata.js';
+import type { Head } from '../state/metadata.js';
 
 export class ContentHasher {
   private hasFailed = false;

@@ -11,9 +11,9 @@
  * Persists: both tables, in the journal, which is not synced. A lost vote is an abstention, and a lost agreed outcome is
  *   requested from the peers.
  */
-import type { ApplyJournal } from './apply-journal.js';
+import type { ApplyJournal } from '../files/apply-journal.js';
 import { ALL, from, type IndexRange, IndexSet, through } from './index-set.js';
-import { MachineError } from './machine-driver.js';
+import { MachineError } from '../driver/machine-driver.js';
 import { OutcomeTable, rangeOf, type RecordedOutcome } from './outcome-runs.js';
 
 /** Outcomes that are in the index stay here too, up to this size. A lagging peer may ask for them after the log is truncated. */

@@ -1,7 +1,7 @@
 /** The records of the command index, as they are stored in its files and in archives, and sent to peers. */
 import { codec, type Decoded, fields, list, uint } from '@kvd/protocol';
-import { type IndexRange, IndexSet, through } from './index-set.js';
-import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec, UNLIMITED } from './outcome-runs.js';
+import { type IndexRange, IndexSet, through } from '../outcomes/index-set.js';
+import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec, UNLIMITED } from '../outcomes/outcome-runs.js';
 
 export const PAGE_SLOTS = 256;
 

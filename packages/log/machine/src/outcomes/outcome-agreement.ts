@@ -11,10 +11,10 @@ import { type Identity, majorityOf, type Member, type ReplicaId } from '@kvd/pax
 import { supports } from '@kvd/protocol';
 import type { Message } from '../wire.js';
 import { ALL, from, type IndexRange, IndexSet, through } from './index-set.js';
-import type { MachineState } from './machine-state.js';
+import type { MachineState } from '../state/machine-state.js';
 import { OutcomeTable } from './outcome-runs.js';
 import { tally, type Voter } from './outcome-voting.js';
-import { PeerInquiry } from './peer-inquiry.js';
+import { PeerInquiry } from '../peer-inquiry.js';
 
 /** Snapshots, archivers and close() wait this long after a command for its outcome to be agreed. After half of it, the peers are asked. */
 const AGREEMENT_MS = 600;

@@ -5,7 +5,7 @@
  * The last call predicts the next. The snapshot waits for a bounded time, so it is taken even if no other replica can lead.
  */
 import type { LogHandle } from '@kvd/log-core';
-import type { MachineState } from './state/machine-state.js';
+import type { MachineState } from '../state/machine-state.js';
 
 /** A leader hands over if its last snapshot has blocked for this fraction of the election timeout. */
 const BLOCKED_FRACTION = 1 / 3;

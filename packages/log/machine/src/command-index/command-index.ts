@@ -27,10 +27,10 @@ import {
   type StoredPage,
 } from './index-files.js';
 import { type AppliedSlot, PAGE_SLOTS, withOutcomesFrom, withoutOutcomesAfter } from './index-records.js';
-import { type IndexRange, through } from './index-set.js';
-import type { Head } from './metadata.js';
-import type { OutcomeLedger } from './outcome-ledger.js';
-import { OutcomeTable } from './outcome-runs.js';
+import { type IndexRange, through } from '../outcomes/index-set.js';
+import type { Head } from '../state/metadata.js';
+import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
+import { OutcomeTable } from '../outcomes/outcome-runs.js';
 
 /** A page ends when it has PAGE_SLOTS slots, or its commands or its rejections have this many bytes. */
 const PAGE_BYTES = 1024 * 1024;

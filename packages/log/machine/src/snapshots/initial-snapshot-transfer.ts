@@ -11,7 +11,7 @@ import type { DraftFile } from '../ports.js';
 import { withFile } from '../recovery/new-cluster.js';
 import type { Message } from '../wire.js';
 import { INITIAL_SNAPSHOT } from './initial-snapshot.js';
-import type { MachineState } from './machine-state.js';
+import type { MachineState } from '../state/machine-state.js';
 import { headIn, readBlockAt, SnapshotVerifier } from './snapshot-file.js';
 
 /** A query is repeated after each heartbeat interval, and a peer is given up after this many election timeouts of silence. */

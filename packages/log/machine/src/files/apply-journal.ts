@@ -17,8 +17,8 @@ import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
 import type { BlockContent } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
 import { JournalFiles } from './journal-files.js';
-import { ALL } from './index-set.js';
-import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec } from './outcome-runs.js';
+import { ALL } from '../outcomes/index-set.js';
+import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec } from '../outcomes/outcome-runs.js';
 
 export const APPLIED_PREFIX = 'applied-';
 const KIND = { outcome: 1, chosen: 2, agreed: 3, value: 4, votes: 5 } as const;

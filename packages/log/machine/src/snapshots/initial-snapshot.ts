@@ -16,12 +16,12 @@ import type { SnapshotChunks } from '../machine.js';
 import type { DraftFile } from '../ports.js';
 import { writeFile } from '../recovery/new-cluster.js';
 import { iterateUntilAborted } from '../until-aborted.js';
-import { FIRST_VERSION, inBlocks, MachineError } from './machine-driver.js';
-import { EMPTY_HEAD, Metadata } from './metadata.js';
+import { FIRST_VERSION, inBlocks, MachineError } from '../driver/machine-driver.js';
+import { EMPTY_HEAD, Metadata } from '../state/metadata.js';
 import { captureMetadata, encodeSnapshot, readMetadata } from './snapshot-file.js';
 import type { SnapshotLoader } from './snapshot-loader.js';
 import { release, type SnapshotWriter } from './snapshot-writer.js';
-import type { StateParts } from './state-parts.js';
+import type { StateParts } from '../state/state-parts.js';
 
 export const INITIAL_SNAPSHOT = 'initial-snapshot';
 /** The state before the migration with which a new cluster begins, until the initial snapshot has the one after it. */

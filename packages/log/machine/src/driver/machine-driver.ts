@@ -16,7 +16,7 @@ import {
 } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { untilAborted } from '../until-aborted.js';
-import type { Head } from './metadata.js';
+import type { Head } from '../state/metadata.js';
 import { RestoreFeed } from './restore-feed.js';
 
 /** Exists while a machine with storage of its own is being restored. */

@@ -14,10 +14,10 @@ import { appliedCommandsOf } from '../calls/entry-reader.js';
 import { createNumberer } from '../recovery/offline-applier.js';
 import { INDEX_PAGES_MAX, type Message } from '../wire.js';
 import { type IndexPart, PageList, type SlotRange } from './command-index.js';
-import type { MachineState } from './machine-state.js';
-import { Metadata } from './metadata.js';
-import { rejectionBytesOf } from './outcome-runs.js';
-import { PeerInquiry } from './peer-inquiry.js';
+import type { MachineState } from '../state/machine-state.js';
+import { Metadata } from '../state/metadata.js';
+import { rejectionBytesOf } from '../outcomes/outcome-runs.js';
+import { PeerInquiry } from '../peer-inquiry.js';
 
 const RETRY_MS = 1_000;
 /** A search that takes this long counts as unrepaired damage. */

@@ -1,7 +1,7 @@
 /** Runs the writing and loading of snapshots one at a time, and cancels the writing of one that is no longer needed. */
 import type { Done } from '@kvd/log-core';
 import { StoreError } from '@kvd/storage';
-import { MachineError } from './machine-driver.js';
+import { MachineError } from '../driver/machine-driver.js';
 
 export class SnapshotQueue {
   /** Incremented to cancel the writing of a snapshot. */

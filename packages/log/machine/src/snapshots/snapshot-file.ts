@@ -24,8 +24,8 @@ import {
 } from '@kvd/storage';
 import type { ReadableFile } from '../ports.js';
 import { SNAPSHOT_BLOCK_BYTES_MAX } from '../wire.js';
-import { jumpsCodec } from './index-jumps.js';
-import { type Head, headCodec, Metadata } from './metadata.js';
+import { jumpsCodec } from '../state/index-jumps.js';
+import { type Head, headCodec, Metadata } from '../state/metadata.js';
 
 const KIND = {
   head: 1,

@@ -11,9 +11,9 @@ import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/proto
 import { type Block, damaged, decodeBlock, encodeBlockFrame, isDamage, isUnreadable } from '@kvd/storage';
 import type { MachineFiles, ReadableFile } from '../ports.js';
 import { type AppliedSlot, pageCodec } from './index-records.js';
-import { numberedFiles } from './numbered-files.js';
-import { UNLIMITED } from './outcome-runs.js';
-import { readBlockAt } from './snapshot-file.js';
+import { numberedFiles } from '../files/numbered-files.js';
+import { UNLIMITED } from '../outcomes/outcome-runs.js';
+import { readBlockAt } from '../snapshots/snapshot-file.js';
 
 const PREFIX = 'commands-';
 const MIRROR_PREFIX = 'mirror-commands-';
