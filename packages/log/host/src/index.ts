@@ -32,6 +32,7 @@ export * from './shipping/log-readers.js';
 export * from './shipping/log-readers-file.js';
 export * from './shipping/log-shipper.js';
 export * from './shipping/log-source.js';
+export * from './shipping/retention-limit.js';
 export * from './storage/directory-markers.js';
 export * from './storage/directory-size.js';
 export * from './storage/disk-space.js';

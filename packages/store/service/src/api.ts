@@ -111,11 +111,11 @@ export interface ReplicaApi extends LogApi {
   chargeRateLimit(token: TokenId): string | null;
   status(): ReplicaStatus;
   /**
-   * Set by the host if archives copy the log: returns the next slot that the slowest of them needs, or Infinity if there
-   * is none. The log is retained accordingly (archive-retention.ts).
+   * Set by the host if archives copy the log: returns the first slot that the log must retain for them, or Infinity.
+   * The host sets the limit.
    */
   logNeededFrom: () => Slot;
-  /** Like `logNeededFrom`, but only for the archives that were active recently. Even a purge waits for those. */
+  /** The first slot that an archive needs which was active recently. Even a purge waits for those. */
   activeArchiveNeedsFrom: () => Slot;
 }
 

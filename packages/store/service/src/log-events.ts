@@ -83,15 +83,8 @@ export type LogEvent =
    */
   | 'installed-globally'
   /**
-   * An archive has fallen behind, so the replica spools the log for it, starting at slot `from`. Check that
-   * `kvctl archive run` is running. See docs/guide/BACKUP.md, "Point-in-time recovery".
-   * @levels info
-   * @fields from
-   */
-  | 'log-kept'
-  /**
-   * The replica has deleted that spool. If the archive had not caught up, run `kvctl archive status` to check for a
-   * gap.
+   * The replica has deleted the directory `kept-log`, in which an earlier release had kept the log for an offline
+   * archiver. If the archive had not caught up, run `kvctl archive status` to check for a gap.
    * @levels info
    * @fields reason
    */

@@ -29,7 +29,6 @@ import {
   WITNESS_REFUSAL,
   rethrowAsInternalError,
 } from '@kvd/log-core';
-import { ArchiveRetention } from './archive-retention.js';
 import { FairScheduler } from './flow-control/fair-scheduler.js';
 import { logSchedulerOf } from './flow-control/log-scheduler.js';
 import type {
@@ -62,7 +61,6 @@ export class Replica implements ReplicaApi, TransportHandler {
   /** Null on a witness, which only forwards requests and purges its log. */
   readonly store: Store | null;
   private readonly scheduler: FairScheduler;
-  private readonly archiveRetention: ArchiveRetention;
   logNeededFrom = (): Slot => Number.POSITIVE_INFINITY;
   activeArchiveNeedsFrom = (): Slot => Number.POSITIVE_INFINITY;
   /** How often this process has found its state to differ from those of other replicas. */
@@ -77,7 +75,6 @@ export class Replica implements ReplicaApi, TransportHandler {
   ) {
     const state = 'revision' in ports.state ? ports.state : null;
     this.scheduler = new FairScheduler(options.tickMs, () => ports.recorder?.nowMs() ?? 0);
-    this.archiveRetention = new ArchiveRetention(options, ports.state, () => this.logNeededFrom());
     this.log = new ReplicatedLog(options, ports, this.createService());
     this.handle = this.log.handle;
     const { handle: log, scheduler } = this;
@@ -125,7 +122,6 @@ export class Replica implements ReplicaApi, TransportHandler {
         return this.requests.staleReads.wantsChosenNotice ? 'learn' : 'none';
       },
       onApplied: (entry) => {
-        this.archiveRetention.onApplied(entry);
         this.recordApplied(entry.slot);
         this.store?.server.reader.onApplied(entry.slot);
       },
@@ -134,7 +130,7 @@ export class Replica implements ReplicaApi, TransportHandler {
         if (divergence !== undefined) this.divergences += 1;
         this.store?.onStateDistrusted(reason);
       },
-      retainFrom: () => this.archiveRetention.retainFrom,
+      retainFrom: () => this.logNeededFrom(),
       truncateThrough: () => this.purger.truncateThrough,
       intercept: (pending: KvRequest) => this.requests.intercept(pending),
       mayForward: () => this.requests.mayForward,

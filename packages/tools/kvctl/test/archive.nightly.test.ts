@@ -67,8 +67,7 @@ test('a restore point is selected by timestamp; a gap is reported, and no revisi
   await archiver.end('SIGTERM');
   await cluster.stop(1);
   // Make the replica forget the archiver, as it would after a day.
-  for (const name of ['log-readers', 'kept-log'])
-    rmSync(path.join(cluster.dataDir(1), name), { recursive: true, force: true });
+  rmSync(path.join(cluster.dataDir(1), 'log-readers'));
   await cluster.restart(1);
   let lost = 0;
   for (let i = 0; i < 100; i += 1) lost = (await kv.put('b', String(i))).revision;

@@ -45,7 +45,7 @@ const LEADER_CHECK_TIMEOUT_MS = 5_000;
 
 export interface LogShipperPorts {
   readonly source: LogSource;
-  /** Chosen slots that were truncated from the log, if the service retains them elsewhere. */
+  /** Chosen slots before the log, which an earlier release of the store has left in its archive spool. */
   readonly spool?: { has(slot: Slot): boolean; read(slot: Slot): AsyncIterable<DecodedLogItem> };
   /** The first slot that each named reader still needs. */
   readonly readers: Pick<LogReaders, 'setPosition' | 'positionOf'>;

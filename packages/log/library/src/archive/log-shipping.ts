@@ -16,6 +16,7 @@ import {
   LogShipper,
   persistLogReaders,
   type ReaderReport,
+  retainedForArchivers,
   systemClock,
 } from '@kvd/host';
 import type { MachineReplica } from '@kvd/machine';
@@ -23,10 +24,6 @@ import { KvdError, LIST_MEMBERS } from '@kvd/protocol';
 import { performance, setImmediate } from '@kvd/socket';
 import { MachineLogSource } from './machine-log-source.js';
 
-/** The most bytes of commands that are kept for archivers. It is less if the disk has less free space. */
-const RETAINED_BYTES_MAX = 1024 * 1024 * 1024;
-/** With less free disk space than this, nothing is kept for archivers. */
-const FREE_BYTES_MIN = 256 * 1024 * 1024;
 const TOPIC = 'log-readers';
 const REPORT_INTERVAL_MS = 1_000;
 
@@ -62,9 +59,8 @@ export class LogShipping {
   get retainFrom(): number {
     const { log, state } = this.replica;
     const neededFrom = this.#readers.firstNeededFrom(log.handle.slots.deletedThrough + 1);
-    if (state === null || !Number.isFinite(neededFrom) || this.#freeBytes < FREE_BYTES_MIN)
-      return Number.POSITIVE_INFINITY;
-    return Math.max(neededFrom, state.commands.slotOfLast(Math.min(RETAINED_BYTES_MAX, this.#freeBytes)));
+    if (state === null) return Number.POSITIVE_INFINITY;
+    return retainedForArchivers(neededFrom, this.#freeBytes, (bytes) => state.commands.slotOfLast(bytes));
   }
 
   /** Streams the log until the archiver disconnects. @throws KvdError before anything is sent */

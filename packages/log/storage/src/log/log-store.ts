@@ -21,6 +21,7 @@ import { type Coroutine, run } from '../coroutines.js';
 import type { CompactableStore } from '../database/ordered-store.js';
 import { Reclaimer } from '../database/reclaimer.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
+import { slotOfLast } from '../wal/log-size.js';
 import { WalReplay } from '../wal/replay.js';
 import type { WalFiles } from '../wal/wal-files.js';
 import { WriteAheadLog } from '../wal/write-ahead-log.js';
@@ -238,6 +239,11 @@ export class OrderedLogStore implements LogStore, LogMaintenance {
     this.wal.purge((error) =>
       error === null ? store.purge({ ranges: [entriesFrom(0)] }, done) : done(error, undefined),
     );
+  }
+
+  /** The slot with which the newest `bytes` of the log's files begin, to the nearest segment. */
+  slotOfLast(bytes: number): Slot {
+    return slotOfLast(this.wal.database, this.dependencies.walFiles, bytes);
   }
 
   /** While this is off, the WAL keeps no spare segments. */

@@ -1,6 +1,6 @@
 /** The segments of the write-ahead log on a real disk: the files `NUMBER.wal`. The methods are documented in wal-files.ts. */
 import { randomBytes } from 'node:crypto';
-import { constants, fstatSync, readdirSync, rmSync } from 'node:fs';
+import { constants, fstatSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { type FileHandle, open, readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Done, ReadSource } from '@kvd/log-core';
@@ -54,6 +54,14 @@ export class DiskWalFiles implements WalFiles {
 
   list(): readonly SegmentNumber[] {
     return segmentsAmong(withReadRetries('the directory of the log', () => readdirSync(this.directory)));
+  }
+
+  sizeOf(segment: SegmentNumber): number {
+    try {
+      return statSync(this.pathOf(segment)).size;
+    } catch {
+      return 0;
+    }
   }
 
   readSync(segment: SegmentNumber, { start, end }: ByteRange): Buffer {

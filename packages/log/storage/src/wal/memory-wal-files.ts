@@ -93,6 +93,14 @@ export class MemoryWalFiles implements WalFiles {
     return [...new Set(this.medium.content()?.keys().map(segmentOf))];
   }
 
+  sizeOf(segment: SegmentNumber): number {
+    try {
+      return this.readSync(segment, { start: 0, end: Number.POSITIVE_INFINITY }).length;
+    } catch {
+      return 0;
+    }
+  }
+
   readSync(segment: SegmentNumber, { start, end }: ByteRange): Buffer {
     const sectors = this.sectorsOf(segment);
     if (

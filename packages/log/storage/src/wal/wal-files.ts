@@ -53,6 +53,8 @@ export interface WalFiles {
   readonly retryDelaysMs: readonly number[];
   /** In ascending order. */
   list(): readonly SegmentNumber[];
+  /** In bytes. 0 if the file is missing, or the disk does not tell. */
+  sizeOf(segment: SegmentNumber): number;
   /** For startup. @throws StoreError damaged: the file is missing, or the disk cannot read it */
   readSync(segment: SegmentNumber, range: ByteRange): Buffer;
   /** Fails like readSync(), but does not retry. */

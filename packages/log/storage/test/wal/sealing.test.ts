@@ -85,6 +85,24 @@ test('sealed slots have no records, are read like the others, and go with their 
   await opened.close();
 });
 
+test('the log is measured by its files, whether they are sealed or not, also right after a start', async (t) => {
+  const path = used(t);
+  const opened = await openDirectory(path, REQUEST);
+  const files = filesOf(path);
+  const bytesFrom = (file: string): number =>
+    files.slice(files.indexOf(file)).reduce((sum, each) => sum + statSync(each).size, 0);
+  for (const slot of [30, 95]) {
+    const bytes = bytesFrom(fileWith(path, slot));
+    t.ok(
+      opened.log.slotOfLast(bytes) <= slot && opened.log.slotOfLast(bytes) > slot - 30,
+      `slot ${slot} fits`,
+    );
+    t.ok(opened.log.slotOfLast(bytes - 1) > slot, `slot ${slot} does not fit`);
+  }
+  t.equal(opened.log.slotOfLast(1e9), 1);
+  await opened.close();
+});
+
 const DAMAGES: Record<string, (file: string) => void> = {
   'a flipped bit': (file) => flipBit(file, readFileSync(file).indexOf(textOf(30))),
   'a zeroed block': (file) => writeFileSync(file, readFileSync(file).fill(0, 0, 1024)),

@@ -2,8 +2,9 @@
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import type { Replica } from '@kvd/store-service';
-import { freeBytes, LogReaders, type LogSource, systemClock } from '@kvd/host';
-import { ArchiveSpool } from '../archive/archive-spool.js';
+import { freeBytes, LogReaders, type LogSource } from '@kvd/host';
+import { ArchiveRetention } from '../archive/archive-retention.js';
+import { LeftoverSpool } from '../archive/leftover-spool.js';
 import { readLog } from '../storage/read-log.js';
 import type { DaemonContext } from './context.js';
 
@@ -11,13 +12,16 @@ export interface Archive {
   readonly source: LogSource;
   /** How far each archiver has copied the log. */
   readonly readers: LogReaders;
-  /** Retains the log entries that archivers still need when they are offline for a long time. */
-  readonly spool: ArchiveSpool;
+  readonly retention: ArchiveRetention;
+  readonly spool: LeftoverSpool;
 }
 
 /** Also makes the replica retain the part of its log that the archivers still need. */
-export function createArchive({ options, state, version, log }: DaemonContext, replica: Replica): Archive {
-  const { dataDirectory, snapshotSlots } = options;
+export function createArchive(
+  { options, directory, state, version, log }: DaemonContext,
+  replica: Replica,
+): Archive {
+  const { dataDirectory } = options;
   const readers = new LogReaders(() => performance.now());
   const { slots } = replica.log.handle;
   const source: LogSource = {
@@ -28,27 +32,27 @@ export function createArchive({ options, state, version, log }: DaemonContext, r
     }),
     storedSlots: () => replica.log.heldSlots,
     holeThrough: (slot) => slots.holeThrough(slot),
-    // Only the hash of the state on disk is known. A witness (a voter without state) stays at slot 0, and so spools nothing.
+    // Only the hash of the state on disk is known. A witness (a voter without state) stays at slot 0.
     checkpoint: () => {
       const { slot = 0, revision = 0, stateHash = '' } = state?.durable ?? {};
       return { slot, revision, stateHash };
     },
     read: (from, through, bytesMax) => readLog(slots, from, through, bytesMax),
   };
-  const spool = new ArchiveSpool(join(dataDirectory, 'kept-log'), {
-    ...source,
-    isReady: () => replica.status().ready,
+  const spool = new LeftoverSpool(join(dataDirectory, 'kept-log'), (reason) =>
+    log('info', 'log-kept-no-more', { reason }),
+  );
+  const retention = new ArchiveRetention({
     readers,
-    snapshotSlots,
+    spool,
+    deletedThrough: () => source.storedSlots().truncatedThrough,
+    slotOfLast: (bytes) => directory.opened.log.slotOfLast(bytes),
     freeBytes: () => freeBytes(dataDirectory),
-    clock: systemClock,
-    nowMs: () => performance.now(),
-    logEvent: (event, fields) => log('info', event, fields),
   });
   // A witness has no log readers.
   if (state !== null) {
-    replica.logNeededFrom = () => spool.logNeededFrom;
-    replica.activeArchiveNeedsFrom = () => spool.activeReadersNeedFrom;
+    replica.logNeededFrom = () => retention.retainFrom;
+    replica.activeArchiveNeedsFrom = () => retention.activeReadersNeedFrom;
   }
-  return { source, readers, spool };
+  return { source, readers, retention, spool };
 }

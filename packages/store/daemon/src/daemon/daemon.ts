@@ -4,7 +4,7 @@
  * here is global, and nothing exits the process (run-program.ts does).
  *
  * The `mesh` is the set of connections to the other replicas. An archiver (`kvctl archive run`) copies the Paxos log to
- * a backup, and the spool keeps on disk the truncated entries that an archiver still lacks. `DaemonPorts` are injected
+ * a backup, and the log retains the entries that an archiver still lacks. `DaemonPorts` are injected
  * dependencies, not TCP ports.
  */
 import { join } from 'node:path';
@@ -204,12 +204,13 @@ class RunningDaemon implements Daemon {
       throw error;
     }
     const { dataDirectory } = options;
-    // Load the archivers' positions and resume their spool before the log is first truncated, because both determine
+    // Load the archivers' positions and any spool before the log is first truncated, because both determine
     // which log entries must be retained for `kvctl archive run`.
     this.#periodicTasks.push(
       persistLogReaders(archive.readers, join(dataDirectory, 'log-readers'), systemClock),
     );
-    await archive.spool.start();
+    await archive.spool.open(archive.source.origin().clusterId);
+    this.#periodicTasks.push(archive.retention.start(systemClock));
     monitors.startTicking();
     monitors.peerPoller.start();
     this.#periodicTasks.push(
@@ -279,8 +280,7 @@ class RunningDaemon implements Daemon {
       exposure: this.#exposure(),
       ...host.status(),
       wallMs: Date.now(),
-      // The first slot that is kept in spool files for an archiver that is behind.
-      logKeptFrom: archive.spool.firstSpooledSlot,
+      logKeptFrom: archive.retention.firstSlot,
       stateBytesOf: (id) => peerPoller.stateBytesOf(id),
       clockOffsetMs: peerPoller.clocks.clockOffsetMs ?? 0,
       isLocal: localRoutes !== null && isLoopback(this.listening.host),
@@ -331,7 +331,7 @@ class RunningDaemon implements Daemon {
 
   /** Closes all components, from the ports down to the disk, so that none serves requests on behalf of a closed one. */
   async #shutDown(): Promise<void> {
-    const { localRoutes, chaos, host, tableScrubber, replica, monitors, archive } = this.#components;
+    const { localRoutes, chaos, host, tableScrubber, replica, monitors } = this.#components;
     const { access, clients, http } = this.#components;
     localRoutes?.stop();
     chaos.stop();
@@ -343,7 +343,6 @@ class RunningDaemon implements Daemon {
     await withTimeout(LEADERSHIP_TRANSFER_MS, new Promise<void>((resolve) => replica.stop(resolve)));
     monitors.live.stop();
     monitors.peerPoller.stop();
-    await archive.spool.stop();
     access.connections.stop();
     access.requesters.close();
     clients.listener.close();

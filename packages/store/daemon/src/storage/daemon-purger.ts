@@ -1,10 +1,10 @@
-/** Purges the whole data directory after an erasure: the archive spool, and then the log and the state. */
+/** Purges the whole data directory after an erasure: any archive spool of an earlier release, and then the log and the state. */
 import type { Purger } from '@kvd/store-service';
 import { asStoreError } from '@kvd/storage';
-import type { ArchiveSpool } from '../archive/archive-spool.js';
+import type { LeftoverSpool } from '../archive/leftover-spool.js';
 
 /** `stores` comes last, because it records that the purge is complete. */
-export function daemonPurger(stores: Purger, spool: () => Pick<ArchiveSpool, 'purgeThrough'>): Purger {
+export function daemonPurger(stores: Purger, spool: () => Pick<LeftoverSpool, 'purgeThrough'>): Purger {
   return {
     get purgedThrough() {
       return stores.purgedThrough;

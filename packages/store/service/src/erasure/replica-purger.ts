@@ -131,7 +131,7 @@ export class ReplicaPurger {
     if (log.trust.refusal !== null) return 'its state is being repaired';
     // The snapshot may be older than the erasure.
     if (log.state.isReceivingSnapshot) return 'it is receiving a snapshot';
-    // Even if the log is truncated, the archiver may need the spool, which the rewrite deletes.
+    // Even if the log is truncated, the archiver may need an earlier release's spool, which the rewrite deletes.
     if (this.isKeepingLogForArchive(target.slot)) return this.whyLogIsKept(target);
     if (log.slots.deletedThrough < target.slot) return this.whyNotTruncated(target);
     const isVacuumed = state === null || state.erasures.vacuumedThrough >= target.erasureId;

@@ -46,7 +46,7 @@ export const ARCHIVE_RUN_HELP = [
     'reports the event unsaved after ten seconds.',
   'While the archiver is stopped, the replicas keep at most one day or 1 GiB of log for it. At 500 ' +
     'small writes per second, 1 GiB lasts about three hours. That log may not be larger than the ' +
-    'remaining free disk space. After an erasure, they keep it only until the archiver has been offline ' +
+    'remaining free disk space, which must be 256 MiB or more. After an erasure, they keep it only until the archiver has been offline ' +
     'for 90 seconds, which is enough for a restart. For an archiver that is running but behind, they wait ' +
     'up to ten minutes.',
   'By default, the archiver begins to purge erased values within 30 seconds, or when it is started ' +

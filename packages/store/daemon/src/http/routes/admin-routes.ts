@@ -35,10 +35,7 @@ export interface DaemonInfo extends HostHealth {
   readonly repairs?: readonly Repair[];
   /** Which damaged slots wait for a peer's copy. Default: null, for none. */
   readonly unrepairedDamage?: string | null;
-  /**
-   * The first slot in the archive spool, which keeps truncated log entries until a backup archive has fetched them.
-   * Infinity (the default) if the spool is empty.
-   */
+  /** The first slot that the replica can send to an archiver. Default: Infinity, which leaves the field out. */
   readonly logKeptFrom?: number;
   /** The cluster version that a release must support to open the data directory. Default: the cluster version. */
   readonly dataLevel?: number;

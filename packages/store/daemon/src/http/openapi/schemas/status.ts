@@ -161,7 +161,7 @@ export const REPLICA_STATUS = component(
       unrepairedDamage: string(
         'Present while damaged slots of the log wait for a copy from another replica.',
       ),
-      logKeptFrom: integer('The first slot that is retained for a backup archive.'),
+      logKeptFrom: integer('The first slot that the replica can send to an archiver.'),
       clockOffsetMs: number(
         'Present if the clock differs from those of the others by half a second or more: how far it is ahead.',
       ),
