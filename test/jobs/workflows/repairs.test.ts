@@ -1,5 +1,5 @@
 /** The four rules for repair (docs/guide/WORKFLOWS.md), in the situations that the explorer's programs cannot express. */
-import { type Job, op, PermanentError, type Queue } from '@kvd/client';
+import { type Job, op, PermanentError, type Queue, type RetryOptions } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { until } from '../../support/kvd-process.js';
 import { newLatch, resultOf } from './support/signal-races.js';
@@ -208,6 +208,74 @@ t.test('a compensation keeps its key in a pool that has fewer compensations afte
   await failure(queue);
   const [first, ...others] = keysOf('refund');
   t.strictSame(others, [first]);
+});
+
+const KEYS_AFTER_FAILURE: readonly [
+  situation: string,
+  handler: (step: (name: string) => Task) => Task,
+  options: RetryOptions,
+  keys: number,
+][] = [
+  ['is refunded', (step) => undoing(step('charge'), step('refund')), { from: 'charge' }, 2],
+  [
+    'is refunded long before the job fails',
+    (step) => (job) =>
+      step('charge')(job)
+        .catch(() => step('refund')(job))
+        .then(() => step('ship')(job)),
+    { from: 'charge' },
+    2,
+  ],
+  ['is not compensated', (step) => step('charge'), { from: 'charge' }, 1],
+  ['is only audited', (step) => undoing(step('charge'), step('audit')), { force: true }, 1],
+  [
+    'cancels a parallel saga',
+    (step) => (job) => job.all([step('charge'), undoing((job) => job.waitFor('room'), step('release'))]),
+    { from: 'charge' },
+    1,
+  ],
+];
+
+for (const [situation, handler, options, keys] of KEYS_AFTER_FAILURE)
+  t.test(`a failed step that ${situation} ${keys === 1 ? 'keeps its' : 'gets a new'} key`, async (t) => {
+    const { down, step, keysOf } = services('charge', 'ship');
+    const queue = await start(t, handler(step));
+    await failure(queue);
+    down.clear();
+    await queue.retry('a', options);
+    await until(async () => keysOf('charge').length === 2, 'the second charge');
+    t.equal(new Set(keysOf('charge')).size, keys);
+  });
+
+for (const record of ['the record of release 0.10.0', 'no record'])
+  t.test(`a refunded step gets a new key if its worker has left ${record}`, async (t) => {
+    const { down, step, keysOf } = services('charge');
+    const queue = await start(t, undoing(step('charge'), step('refund')));
+    await failure(queue);
+    const last = (await kv.list({ prefix: `kvd/queue/${queue.name}/step/` })).at(-1);
+    const [key, text] = [last?.key ?? '', last?.text() ?? ''];
+    const field = '"compensated":["charge"],';
+    t.match(text, field);
+    await kv
+      .txn()
+      .then(record === 'no record' ? op.delete(key) : op.put(key, text.replace(field, '')))
+      .commit();
+    down.clear();
+    await queue.retry('a', { from: 'charge' });
+    await resultOf(queue);
+    t.equal(new Set(keysOf('charge')).size, 2);
+  });
+
+t.test('a failed child that its parent has compensated gets new keys once it is deleted', async (t) => {
+  const { down, step, keysOf } = services('charge');
+  const children = serve(t, step('charge'));
+  const queue = await start(t, undoing(calling(children), step('refund')));
+  await failure(queue);
+  down.clear();
+  await children.drop('a');
+  await queue.retry('a', { from: 'child' });
+  await resultOf(queue);
+  t.equal(new Set(keysOf('charge')).size, 2);
 });
 
 /** The keys below `kvd/queue/` that have this text, now or in the history. */

@@ -69,7 +69,7 @@ for (const [mode, options] of MODES) {
     await queue.retry('a', { from: 'reserve' });
     t.equal(await queue.result('a'), 'booked');
     t.strictSame(effects, ['reserve', 'charge 1']);
-    t.equal(keys.size, 3, 'only the step that had succeeded has a new key');
+    t.equal(keys.size, 4, 'the compensation may have undone both steps, so each has a new key');
   });
 
   t.test(`an error keeps its class, cause and fields, also from a child (${mode})`, async (t) => {

@@ -257,17 +257,42 @@ export function reopenFrom(
 }
 
 /**
- * A step whose success is forgotten is meant to have its effect again, so it needs another idempotency key. A step that has
- * failed keeps its key, because it may have had its effect unnoticed.
+ * Rule R5. A step whose success is forgotten is meant to have its effect again, so it needs another idempotency key. So does a failed step
+ * that may have been compensated. Any other failed step keeps its key, because an effect that it has had unnoticed still stands.
  */
-function repetitionsAfter({ steps }: StoredHistory, forgotten: readonly StoredStep[]): string {
-  const counts = repetitionsIn(steps);
-  for (const call of forgotten.filter(isStepResult).map((step) => callEventOf(step)?.call ?? step.name))
+function repetitionsAfter(history: StoredHistory, forgotten: readonly StoredStep[]): string {
+  const idOf = (step: StoredStep): string => callEventOf(step)?.call ?? step.name;
+  const isForgotten = new Set(forgotten);
+  const kept = new Set(history.steps.filter((step) => !isForgotten.has(step)).map(idOf));
+  const undone = compensatedStepsIn(history).filter((call) => !kept.has(call));
+  const counts = repetitionsIn(history.steps);
+  for (const call of new Set([...forgotten.filter(isStepResult).map(idOf), ...undone]))
     counts.set(call, (counts.get(call) ?? 0) + 1);
   const result = joinJsonMembers(
     [...counts].flatMap(([call, count]) => (count > 0 ? [[call, String(count)] as const] : [])),
   );
   return stepValue({ name: REPETITIONS_STEP, result, event: APPLIED_RETRY });
+}
+
+/**
+ * The failed steps that may have been compensated. The record of release 0.10.0 has only the reactions. A job that has failed by losing its
+ * worker has no record, so any later success may be a compensation.
+ */
+function compensatedStepsIn(history: StoredHistory): readonly string[] {
+  const retry = pendingRetryOf(history);
+  if (retry?.compensated !== undefined) return retry.compensated;
+  const events = listEvents(history);
+  const isReaction = ({ name, entry: { step, wait } }: ListedEvent): boolean =>
+    retry?.reactions.includes(name) ?? (step === undefined ? wait.outcome === 'done' : isStepResult(step));
+  const compensations = new Set(retry?.compensations?.steps);
+  return events
+    .slice(0, Math.max(0, events.findLastIndex(isReaction)))
+    .flatMap(({ name, entry: { step } }) => {
+      const { error, lost } = (step && callEventOf(step)) ?? {};
+      const isCompensation = compensations.has(name) && retry?.reactions.includes(name);
+      // A worker that has seen only the failure of a canceled branch, and no call after it, stores no record either.
+      return error === undefined || isCompensation || (lost && retry === undefined) ? [] : name;
+    });
 }
 
 /** The records of steps that a release had cut off, once all those have an outcome. Without the outcomes, they would count again. */

@@ -45,6 +45,8 @@ export interface RetryEvent extends ReopenedCalls {
   readonly forced?: ReopenedCalls;
   /** The protected calls that have failed. They are all that the retry of a canceled job repeats. */
   readonly compensations?: ReopenedCalls;
+  /** The failed steps that the handler may have compensated (rule R5). Releases up to 0.10.0 do not store it. */
+  readonly compensated?: readonly string[];
   /** Set if the handler has ended because of a request to cancel, and not because of a failure that preceded the request. */
   readonly isCanceled?: true;
   /** Set if a compensation of a canceled job was skipped, or has thrown outside of its calls. A retry with corrected code completes it. */
@@ -72,7 +74,7 @@ export const NO_CALLS: ReopenedCalls = { steps: [], waits: [] };
 export const RETRY_STEP = 'kvd:retry';
 /** The names of the steps that `job.patched()` stores begin with this text. */
 export const PATCH_STEP_PREFIX = 'kvd:patch:';
-/** The result of this record counts, for each call, how often a retry has forgotten its success. */
+/** The result of this record counts, for each call, how often a retry has forgotten its success, or a failure that may have been compensated. */
 export const REPETITIONS_STEP = 'kvd:repetitions';
 /** What remains of the record of a retry when it has been carried out. */
 export const APPLIED_RETRY: RetryEvent = {
@@ -119,11 +121,13 @@ function validEvent(json: unknown): CallEvent | RetryEvent | undefined {
     reactions,
     forced = NO_CALLS,
     compensations = NO_CALLS,
+    compensated = [],
     laterPatches = [],
   } = (json ?? {}) as Record<string, unknown>;
   const isValid =
     type === 'retry'
-      ? [reactions, laterPatches].every(areNames) && [{ steps, waits }, forced, compensations].every(areCalls)
+      ? [reactions, compensated, laterPatches].every(areNames) &&
+        [{ steps, waits }, forced, compensations].every(areCalls)
       : (type === 'step' || type === 'transaction') &&
         typeof call === 'string' &&
         typeof backoff === 'string' &&

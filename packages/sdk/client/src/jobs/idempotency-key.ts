@@ -4,7 +4,7 @@ import type { JobRecord } from '@kvd/store-protocol';
 
 /**
  * A hash, because other systems limit the length and the characters. `addedMs` tells apart jobs that reuse an id (rule J19). `repetitions` is
- * how often a retry has forgotten the success of the call.
+ * how often a retry has forgotten the success of the call, or a failure that may have been compensated (rule R5).
  */
 export function idempotencyKeyOf(
   { queue, id }: { readonly queue: string; readonly id: string },

@@ -154,6 +154,7 @@ export interface RetryOptions extends MutationOptions {
    * only what has failed runs again.
    *
    * - A step that had succeeded runs again with a new `idempotencyKey`. A transaction commits again, and a child that was done is added again.
+   * - A step that had failed gets a new key too if the handler has made another call after it, which may have compensated. Otherwise it keeps its key.
    * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
    * - A canceled job stays canceled, unless the outcome is `kvd:cancel`. An earlier outcome is refused without `revoke`.
    * - `kvd:cancel` is refused without `force` if the job has compensated, and a step or a child ahead of the request would keep its result.

@@ -83,14 +83,17 @@ export class Interpreter {
       case 'finish':
         await job.finishWith('completed', op.add(`${COUNTERS}${path}.${oracle.inputOf(run.job)}`, 1));
         return input;
-      case 'audited':
+      case 'audited': {
+        let isCompensation = true;
         try {
           await this.execute(job, run, program.body, `${path}.try`, input);
+          isCompensation = false;
         } finally {
-          const audit = job.nonCancelable((job) => this.step(job, run, `${path}.audit`));
+          const audit = job.nonCancelable((job) => this.step(job, run, `${path}.audit`, { isCompensation }));
           await oracle.observeCompensation(run, `${path}.audit`, audit);
         }
         return input;
+      }
       case 'child': {
         const { body, hasId } = program;
         const queue: QueueName = body === undefined ? 'plain' : 'workflows';
@@ -112,7 +115,9 @@ export class Interpreter {
           await this.execute(job, run, program.body, `${path}.try`, input);
         } catch (error) {
           if (program.type === 'hold' && (error as KvdError).code !== 'KVD_JOB_CANCELED') throw error;
-          const undo = job.nonCancelable((job) => this.step(job, run, `${path}.undo`, {}, key));
+          const undo = job.nonCancelable((job) =>
+            this.step(job, run, `${path}.undo`, { isCompensation: true }, key),
+          );
           await oracle.observeCompensation(run, `${path}.undo`, undo);
           throw error;
         }
@@ -137,6 +142,7 @@ export class Interpreter {
             throw error;
           }
         });
+        run.forks.add(path);
         if (program.type === 'race') run.races.set(path, paths);
         const fork =
           program.type === 'all' ? job.all(branches) : job.race(Object.fromEntries(branches.entries()));
@@ -151,7 +157,7 @@ export class Interpreter {
     job: Job,
     run: Run,
     path: string,
-    { timesOut = false, interruptible = false } = {},
+    { timesOut = false, interruptible = false, isCompensation = false } = {},
     undoes?: string,
   ): Promise<string> {
     const task = async ({ idempotencyKey, signal, attempt }: StepContext): Promise<string> => {
@@ -169,7 +175,9 @@ export class Interpreter {
       return idempotencyKey;
     };
     const options = { ...STEP_OPTIONS, interruptible, ...(timesOut && { timeoutMs: 1 }) };
-    return this.oracle.observeCall(run, path, job.step(path, task, options));
+    const step = job.step(path, task, options);
+    if (!isCompensation) step.catch(() => run.failedSteps.add(path));
+    return this.oracle.observeCall(run, path, step);
   }
 
   private async timeOut(run: Run, path: string, key: string, signal: AbortSignal): Promise<never> {

@@ -41,6 +41,10 @@ export interface Run {
   /** The branches that each fork has canceled, and the calls that were pending in those. */
   readonly losers: Map<string, readonly string[]>;
   readonly lostCalls: Set<string>;
+  readonly forks: Set<string>;
+  /** The steps that have failed, other than compensations, and those after which the handler has made a call that may undo them. */
+  readonly failedSteps: Set<string>;
+  readonly answeredSteps: Set<string>;
 }
 
 /** What the oracle remembers of a job. */
@@ -125,6 +129,9 @@ export class Oracle {
       brokenSagas: new Set<string>(),
       begun: new Set<string>(),
       lostCalls: new Set<string>(),
+      forks: new Set<string>(),
+      failedSteps: new Set<string>(),
+      answeredSteps: new Set<string>(),
     };
     const run: Run = { job, isAbandoned, ...sets, losers: new Map(), races: new Map() };
     this.of(job).run = run;
@@ -133,6 +140,7 @@ export class Oracle {
 
   async observeCall<T>(run: Run, path: string, call: Promise<T>): Promise<T> {
     run.pending.add(path);
+    for (const step of run.failedSteps) if (!areParallel(run, step, path)) run.answeredSteps.add(step);
     try {
       return await call;
     } finally {
@@ -272,7 +280,10 @@ export class Oracle {
 
   /** `forgotten` are the outcomes that a `from` has forgotten. */
   onRetried(job: ObservedJob, forgotten: readonly JobHistoryEvent[] = []): void {
-    // A call that has failed keeps its key, and a child that is still pending would have had its outcome later.
+    // A call that has failed keeps its key, unless it is a step that may have been undone (rule R5).
+    if (forgotten.length > 0)
+      for (const path of this.of(job).run?.answeredSteps ?? []) this.keys.delete(path);
+    // A child that is still pending would have had its outcome later.
     const repeated = [
       ...forgotten.filter(({ outcome }) => outcome === 'done').map(({ name }) => baseNameOf(name)),
       ...this.jobs.all
@@ -389,4 +400,11 @@ export class Oracle {
 
 function isInLoser({ losers }: Run, path: string): boolean {
   return [...losers.values()].flat().some((branch) => isWithin(path, branch));
+}
+
+/** True if the calls are in different branches of one fork. */
+function areParallel({ forks }: Run, a: string, b: string): boolean {
+  const [first, second] = [a.split('.'), b.split('.')];
+  const shared = first.findIndex((part, index) => part !== second[index]);
+  return forks.has(first.slice(0, shared).join('.'));
 }

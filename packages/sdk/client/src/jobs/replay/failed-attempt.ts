@@ -7,6 +7,7 @@
 import { CANCEL_REQUEST, isError, type ReopenedCalls, type RetryEvent } from '@kvd/store-protocol';
 import { type Call, FINISH_STEP, type JobScope, protectorsOf } from './call.js';
 import type { CallLog } from './call-log.js';
+import { compensatedSteps } from './compensated-steps.js';
 import type { CancelRequest, ReplayOptions } from './context.js';
 import { withCauses } from './error-causes.js';
 import { StepCall } from './steps.js';
@@ -56,9 +57,6 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   if ((error !== undefined || attempt.isRequested) && isFinal)
     failures.push({ name: CANCEL_REQUEST, settledAt: raisedAt, failure: { error } });
   failures.push(...failedBranchesOf(calls, chain));
-  const hasFailedLoser = calls.some((call) => call.loss !== undefined && isCanceledAndFailed(call));
-  // Without a record, a retry would take the child of a loser for the cause, and run it again.
-  if (failures.length === 0 && !hasFailedLoser) return undefined;
 
   // A call that was rejected before it began has had no effect.
   const effects = calls
@@ -68,6 +66,14 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
         : call.type === 'child' && (call as WaitCall).stored === 'yes',
     )
     .toReversed();
+  // What the handler has passed over may have compensated for the failure that its cancellation has replaced.
+  const hasReplacedFailure = attempt.isRequested && attempt.hasPassedOverOutcomes;
+  const seen = [...calls, ...failures.filter(({ call }) => !call)].filter(({ failure }) => failure);
+  const compensated = isFinal ? compensatedSteps(calls, effects, seen, hasReplacedFailure) : [];
+  const hasFailedLoser = calls.some((call) => call.loss !== undefined && isCanceledAndFailed(call));
+  // Without a record, a retry would take the child of a loser for the cause, and run it again.
+  if (failures.length === 0 && !hasFailedLoser && compensated.length === 0) return undefined;
+
   /** Newest first. Another try with the same name is no reaction, and neither is the next task of a pool. */
   function* reactionsTo(failure: Failure): Generator<Call> {
     const { name, settledAt } = failure;
@@ -80,9 +86,7 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   }
   const hasNoReaction = (failure: Failure): boolean => reactionsTo(failure).next().done === true;
   const causes = causesOf(attempt, failures);
-  // What the handler has passed over may have compensated for the failure that its cancellation has replaced.
-  const needsFrom =
-    isFinal && (!causes.every(hasNoReaction) || (attempt.isRequested && attempt.hasPassedOverOutcomes));
+  const needsFrom = isFinal && (!causes.every(hasNoReaction) || hasReplacedFailure);
   const unanswered = isFinal ? failures.filter(hasNoReaction) : [];
   // Rule H16: in work(), a step's error is final once a later step has begun, because that may be its compensation.
   const unhandled = !isWorkflow
@@ -119,6 +123,7 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     needsFrom,
     ...(needsFrom && { forced: callsToReopen(calls, forced, forced) }),
     ...(isFinal && {
+      compensated,
       compensations: callsToReopen(
         calls.filter((call) => call.mayCompensate),
         compensations,

@@ -39,8 +39,8 @@ export interface StepContext {
   readonly attempt: number;
   /**
    * Identifies this call to other systems. It is the same in every attempt of the call, also after `queue.retry()`, and
-   * differs for every other call and job. A call that has succeeded gets a new key if the option `from` of
-   * `queue.retry()` makes it run again.
+   * differs for every other call and job. A call gets a new key if the option `from` of `queue.retry()` makes it run again
+   * after it has succeeded, or after it has failed and may have been compensated.
    */
   readonly idempotencyKey: string;
 }

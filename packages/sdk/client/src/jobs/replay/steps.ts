@@ -139,7 +139,7 @@ export class Steps {
   private readonly nestedWaiters = new Set<(reason: unknown) => void>();
   /** In work(), the latest call with each name. */
   private readonly lastByName = new Map<string, StepCall>();
-  /** How often a retry has forgotten the success of each call. */
+  /** How often a retry has given each call a new idempotency key. */
   repetitions: ReadonlyMap<string, number> = new Map();
   /** The calls that were running when the job was released. */
   cutOff: ReadonlySet<string> = new Set();

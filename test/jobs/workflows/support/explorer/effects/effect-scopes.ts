@@ -57,6 +57,15 @@ export const EFFECT_SCOPES: readonly EffectScope[] = [
     failure: 1,
   }),
   scope('a repair', both(sequence(KIT, FEE)), ['repair'], { intervention: 2, failure: 1 }),
+  scope('a restart after a compensation', both(sequence(KIT, FEE)), ['restart'], { failure: 1 }),
+  scope('a restart after a failed compensation', SAGA, ['restart'], { intervention: 2, failure: 2 }),
+  scope('a restart without a compensation', FEE, ['restart'], { failure: 1 }),
+  scope('a restart of branches', both(all(KIT, FEE)), ['restart'], { failure: 1 }),
+  scope('a restart after a cancellation', SAGA, ['cancel', 'restart'], { intervention: 2, failure: 1 }),
+  scope('a restart of a failed job that is canceled', SAGA, ['repair', 'restart'], {
+    intervention: 2,
+    failure: 1,
+  }),
   scope('a child of work()', sequence(plainChild('kit'), compensated(['kit'], pause)), ['cancel'], {
     failure: 1,
   }),

@@ -3,10 +3,10 @@
  *
  * The promise: when a job has ended, every effect that it has caused belongs to a completed job, or has been compensated, or the job is
  * shown as needing a person. No effect happens twice, no compensation overtakes its step, and no cancellation is lost.
- * No job completes with the result of a step that it has undone.
+ * No job completes while one of its effects is undone, whether it has kept the step's result or has repeated the step under its old key.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { JobView, Queue } from '@kvd/client';
+import type { JobHistoryEvent, JobView, Queue } from '@kvd/client';
 import { type KvdError, op } from '@kvd/store-protocol';
 import type { Deployment } from '../deployment.js';
 import { type JobData, Jobs, type ObservedJob, QUEUES } from '../jobs.js';
@@ -16,7 +16,8 @@ import type { Choice, Chooser, TrialResult } from '../trial.js';
 import type { Handler, World } from './handlers.js';
 import { type Ending, OutsideSystem, type Request } from './outside-system.js';
 
-export type Intervention = 'cancel' | 'crash' | 'deploy' | 'repair' | 'restore' | 'retry' | 'revive';
+export type Intervention =
+  'cancel' | 'crash' | 'deploy' | 'repair' | 'restart' | 'restore' | 'retry' | 'revive';
 
 const FAILURES: readonly Ending[] = ['loses its response', 'fails for good', 'is refused'];
 const JOB_KEY = /^kvd\/queue\/\w+\/(?!worker|started|offline|completed)\w+\//;
@@ -36,8 +37,6 @@ export class EffectTrial {
   /** The current keys of the jobs, and a copy of them. */
   private readonly keys = new Map<string, string>();
   private backup: ReadonlyMap<string, string> | undefined;
-  /** The effects that have been undone, and whose steps have not run again. */
-  private readonly undone = new Set<string>();
   private isWithdrawn = false;
   /** True once the job has ended after its cancellation. */
   private isWithdrawalOver = false;
@@ -85,8 +84,6 @@ export class EffectTrial {
   private onRequest({ action, effect }: Request): void {
     this.trace.push(`  ${action} ${effect} begins`);
     if (action === 'do' && this.isWithdrawalOver) this.report(`${effect} begins after the withdrawal`);
-    if (action === 'undo') this.undone.add(effect);
-    else this.undone.delete(effect);
     const isUnderWay = [...this.outside.pending].some((each) => each.effect === effect);
     if (action === 'undo' && isUnderWay) this.report(`the compensation of ${effect} overtakes its step`);
   }
@@ -186,8 +183,20 @@ export class EffectTrial {
         );
       case 'revive':
         return offer(root.state === 'failed' && this.isWithdrawn, "retry() from 'kvd:cancel'", () =>
-          cluster.until(this.revive().catch(unlessRefusal)),
+          cluster.until(this.restart('kvd:cancel', true).catch(unlessRefusal)),
         );
+      case 'restart': {
+        // The guide has the operator finish a failed compensation before going back.
+        if (root.state !== 'failed') return [];
+        const events = await cluster.until(queue.history(ROOT));
+        const unfinished = events.find(({ name, outcome }) => name.startsWith('undo') && outcome !== 'done');
+        const first = events.find(({ type }) => type === 'step');
+        const isSkipped = first === undefined || events.indexOf(first) > events.findIndex(isRequest);
+        const from = unfinished?.name ?? (this.isWithdrawn && isSkipped ? 'kvd:cancel' : first?.name);
+        return offer(from !== undefined, `retry() from '${from}', revoking any cancellation ahead`, () =>
+          cluster.until(this.restart(from as string, unfinished === undefined).catch(unlessRefusal)),
+        );
+      }
       case 'repair': {
         if (root.state !== 'failed') return [];
         if (!this.isWithdrawn) return offer(true, 'requestCancel()', () => this.withdraw());
@@ -204,8 +213,9 @@ export class EffectTrial {
     this.isWithdrawn = await this.deployment.cluster.until(this.queue.requestCancel(ROOT));
   }
 
-  private async revive(): Promise<void> {
-    await this.queue.retry(ROOT, { from: 'kvd:cancel' });
+  private async restart(from: string, revokes: boolean): Promise<void> {
+    await this.queue.retry(ROOT, { from, ...(revokes && { revoke: 'kvd:cancel' }) });
+    if (!revokes) return;
     this.isWithdrawn = false;
     this.isWithdrawalOver = false;
   }
@@ -237,7 +247,8 @@ export class EffectTrial {
     this.isWithdrawalOver = this.isWithdrawn;
     if (this.isWithdrawn && !root.cancelRequested) this.report('the job does not show its cancellation');
     if (root.state === 'done')
-      for (const effect of this.undone) this.report(`the job has completed, although ${effect} is undone`);
+      for (const effect of this.outside.undone)
+        this.report(`the job has completed, although ${effect} is undone`);
     for (const [effect, count] of this.outside.effects) {
       if (count > 1) this.report(`${effect} has happened ${count} times`);
       const owner = await this.viewOf(this.jobs.at(this.world.owners.get(effect) as string) as ObservedJob);
@@ -247,6 +258,10 @@ export class EffectTrial {
     if (!this.hasFault && this.outside.effects.size === 0 && needsPerson(root))
       this.report('a clean cancellation is shown as a failure');
   }
+}
+
+function isRequest({ type }: JobHistoryEvent): boolean {
+  return type === 'cancel';
 }
 
 function needsPerson(job: JobView | undefined): boolean {

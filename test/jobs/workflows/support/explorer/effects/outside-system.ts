@@ -14,6 +14,8 @@ export class OutsideSystem {
   readonly pending = new Set<Request>();
   /** How often each effect has happened since it was last undone. */
   readonly effects = new Map<string, number>();
+  /** The effects that have been undone, and have not happened since. */
+  readonly undone = new Set<string>();
   onRequest: (request: Request) => void = () => undefined;
   private readonly keys = new Set<string>();
 
@@ -35,7 +37,12 @@ export class OutsideSystem {
   private apply(action: Request['action'], effect: string, key: string): void {
     if (this.keys.has(key)) return;
     this.keys.add(key);
-    if (action === 'undo') this.effects.delete(effect);
-    else this.effects.set(effect, (this.effects.get(effect) ?? 0) + 1);
+    if (action === 'undo') {
+      this.effects.delete(effect);
+      this.undone.add(effect);
+    } else {
+      this.effects.set(effect, (this.effects.get(effect) ?? 0) + 1);
+      this.undone.delete(effect);
+    }
   }
 }
