@@ -1,5 +1,5 @@
 /**
- * Follows "Point-in-time recovery" of LOG-IN-PRODUCTION.md after the loss of all disks, with the installed package, three
+ * Follows "Point-in-time recovery" of LOG-RECOVERY.md after the loss of all disks, with the installed package, three
  * processes, TLS and an archiver.
  */
 import { execFileSync } from 'node:child_process';

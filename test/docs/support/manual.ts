@@ -9,6 +9,7 @@
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { transform } from 'esbuild';
 import { root } from '../../support/cluster.js';
 
@@ -70,7 +71,8 @@ export function codeContaining(page: string, text: string): string {
 
 /**
  * The JavaScript of a page as one program, or null if it has none. Each block sees the names of earlier blocks, and may
- * declare them again. `kv` is a connected client, unless the page begins by declaring its own.
+ * declare them again. `kv` is a connected client, unless the page begins by declaring its own. The replicas
+ * of a log that it opens on 127.0.0.1:17001 to 17003 get free ports.
  */
 export async function programOf(page: string): Promise<Script | null> {
   const blocks = ownBlocks(page, 'js');
@@ -92,7 +94,11 @@ export async function programOf(page: string): Promise<Script | null> {
     : "const kv = await (await import('kvd')).connect({ endpoints: '127.0.0.1:15000', timeoutMs: 60_000 });\n";
   const nested = `${bodies.map((body) => `{\n${body}`).join('')}process.exit();\n${'}'.repeat(bodies.length)}`;
   const { code } = await transform(imports.join('') + client + nested, { loader: 'ts' });
-  return { code, prints: expectedOutput(blocks) };
+  const ports = await freePorts(3);
+  return {
+    code: code.replace(/(?<=127\.0\.0\.1:)1700([123])/g, (_, id: string) => String(ports[Number(id) - 1])),
+    prints: expectedOutput(blocks),
+  };
 }
 
 /** A page's shell commands as one script, or null if it has none. With `test`, those that are left to that test. */

@@ -111,7 +111,6 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    * A snapshot is due after this many slots, or 16 MiB of commands (64 MiB within a second of the last one). It is
    * postponed until the log has grown by a quarter of the last snapshot's size. Replicas take their first one at
    * different times, to stagger them. Default: 10,000.
-   * A command with an `id` counts as 256 bytes more, because it takes longer to replay.
    */
   readonly snapshotSlots?: number | undefined;
   /**

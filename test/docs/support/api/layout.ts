@@ -35,7 +35,7 @@ export const PAGES: readonly Page[] = [
     file: 'log.md',
     title: 'Log API',
     topic: 'the replicated log, its client, and simulation testing of a state machine',
-    guides: ['STATE-MACHINE', 'LOG-CLIENTS', 'LOG-IN-PRODUCTION', 'LOG-INSPECTION'],
+    guides: ['STATE-MACHINE', 'LOG-CLIENTS', 'LOG-IN-PRODUCTION', 'LOG-RECOVERY', 'LOG-INSPECTION'],
     sections: [
       {
         title: 'The replicated log',
