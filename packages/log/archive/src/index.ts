@@ -6,6 +6,7 @@ export * from './files/archive-directory.js';
 export * from './files/archive-lock.js';
 export * from './files/end-block.js';
 export * from './files/log-format.js';
+export * from './files/log-reader.js';
 export * from './files/maintenance.js';
 export * from './files/read-archive.js';
 export * from './files/recovery-windows.js';

@@ -8,7 +8,7 @@ import { ArchiveDirectory, baseName, type PendingArchiveFile } from '../src/file
 import { encodeLogItem, type LogItem } from '../src/files/log-format.js';
 import { maintainArchive } from '../src/files/maintenance.js';
 import { type BackupFormat, readArchive } from '../src/files/read-archive.js';
-import { itemsAfter } from '../src/files/segments.js';
+import { itemsAfter } from '../src/files/log-reader.js';
 
 const CLUSTER = 'ab'.repeat(16);
 const BASE = { slot: 0, revision: 0, wallMs: Date.now(), version: '1' };

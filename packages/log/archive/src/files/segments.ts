@@ -9,14 +9,7 @@ import { createHash } from 'node:crypto';
 import type { Slot } from '@kvd/paxos';
 import { decodeBlock } from '@kvd/storage';
 import { ArchiveError } from '../errors.js';
-import type { RecoveryWindow } from './recovery-windows.js';
-import {
-  type ArchiveDirectory,
-  type BaseBackupName,
-  isMissing,
-  segmentName,
-  type SegmentName,
-} from './archive-directory.js';
+import { type ArchiveDirectory, segmentName, type SegmentName } from './archive-directory.js';
 import {
   damagedLog,
   decodeLogItem,
@@ -162,41 +155,6 @@ export async function* readSegmentBlocks(
     if (!hasEnded || decoder.isMidItem) throw damagedLog('it is truncated');
   } catch (error) {
     throw withFileName(segment, error);
-  }
-}
-
-/** Yields the items of the archived log that follow the base backup, each slot once. */
-export async function* itemsAfter(
-  directory: ArchiveDirectory,
-  { base, window }: { readonly base: BaseBackupName; readonly window: RecoveryWindow },
-): AsyncGenerator<LogItem> {
-  let { segments }: { segments: readonly SegmentName[] } = window;
-  let lastYieldedSlot = base.slot;
-  while (lastYieldedSlot < window.lastSlot) {
-    const segment = segments.find(
-      ({ first, last }) => first <= lastYieldedSlot + 1 && last > lastYieldedSlot,
-    );
-    if (segment === undefined)
-      throw new ArchiveError(
-        'damaged',
-        `the log after slot ${lastYieldedSlot} was removed during the replay`,
-      );
-    try {
-      for await (const item of readSegment(directory, segment)) {
-        if ((item.type === 'entry' || item.type === 'state') && item.slot <= base.slot) continue;
-        // Segments may overlap, for example after a merge. Skip the slots that were already yielded.
-        if (item.type === 'entry' && item.slot <= lastYieldedSlot) continue;
-        yield item;
-        if (item.type === 'entry') lastYieldedSlot = item.slot;
-      }
-    } catch (error) {
-      // `archive run` (the archiving process) may have merged the segment into a larger file. List the files again.
-      if (!isMissing(error)) throw error;
-      const listing = await directory.list();
-      // A purge or the retention has removed the base backup too, so the restore must be planned again.
-      if (!listing.bases.some(({ slot }) => slot === base.slot)) throw error;
-      ({ segments } = listing);
-    }
   }
 }
 

@@ -8,9 +8,10 @@ import {
   type ArchiveReport,
   isArchiveDamage,
   isMissing,
+  LogReader,
   maxOf,
-  readSegment,
   type SegmentName,
+  type SlotRange,
 } from '@kvd/archive';
 import { type Hole, type SlotSource, type SourceSlot, StoredSnapshot } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol';
@@ -30,6 +31,7 @@ export class ArchiveSource implements SlotSource {
   hasExpiredFiles = false;
   /** What is wrong with the segments that were read. Damage after a segment's last slot is no hole. */
   readonly damage = new Set<string>();
+  private readonly reader: LogReader;
 
   /** @throws KvdError KVD_BAD_REQUEST, KVD_WRONG_CLUSTER, KVD_STORAGE; an error of the file system */
   static async open(path: unknown): Promise<ArchiveSource> {
@@ -50,10 +52,11 @@ export class ArchiveSource implements SlotSource {
     private readonly directory: ArchiveDirectory,
     { clusterId, windows }: ArchiveReport,
     bases: readonly { readonly name: string; readonly slot: number }[],
-    private segments: readonly SegmentName[],
+    segments: readonly SegmentName[],
     reportedSlot: number,
   ) {
     this.clusterId = clusterId;
+    this.reader = new LogReader(directory, segments, { clusterId });
     this.snapshots = bases.map(({ name }) => StoredSnapshot.ofBackup(name, () => this.readBase(name)));
     this.truncatedThrough = bases[0]?.slot ?? 0;
     this.committedThrough = Math.max(
@@ -69,68 +72,31 @@ export class ArchiveSource implements SlotSource {
   }
 
   async *slots(fromSlot: number, throughSlot: number): AsyncGenerator<SourceSlot | Hole> {
-    let isListingFresh = false;
-    for (let next = fromSlot; next <= throughSlot;) {
-      const start = next;
-      try {
-        for (const segment of this.segments) {
-          if (segment.first > next || next > throughSlot) break;
-          if (segment.last < next) continue;
-          for await (const found of this.slotsIn(segment, next, throughSlot)) {
-            next = ('throughSlot' in found ? found.throughSlot : found.slot) + 1;
-            yield found;
-          }
-        }
-      } catch (error) {
-        if (!isMissing(error)) rethrowWithCode(error);
-        isListingFresh = false;
-      }
-      if (next > throughSlot) return;
-      // A listing that is made while segments are merged may lack both the old and the new ones.
-      if (isListingFresh && next === start) {
-        const hole = await this.holeAt(next, throughSlot);
-        yield hole;
-        next = hole.throughSlot + 1;
-      } else {
-        ({ segments: this.segments } = await this.directory.list());
-        isListingFresh = true;
-      }
-    }
-  }
-
-  private async *slotsIn(
-    segment: SegmentName,
-    fromSlot: number,
-    throughSlot: number,
-  ): AsyncGenerator<SourceSlot | Hole> {
-    let next = fromSlot;
     try {
-      for await (const item of readSegment(this.directory, segment)) {
-        if (item.type === 'origin' && item.clusterId !== this.clusterId)
-          throw new ArchiveError('damaged', `${segment.name}: it belongs to cluster ${item.clusterId}`);
-        if (item.type !== 'entry' || item.slot < next) continue;
-        if (item.slot > throughSlot) return;
-        next += 1;
-        yield { slot: item.slot, value: item.value, record: item.annotation };
+      for await (const item of this.reader.read(fromSlot, throughSlot)) {
+        if (item.type === 'entry') yield { slot: item.slot, value: item.value, record: item.annotation };
+        else if (item.type === 'missing') yield* this.holesOf(item);
+        else if (item.type === 'damaged') {
+          const { first, last, error } = item;
+          this.damage.add(error.message);
+          if (first <= last) yield { slot: first, throughSlot: last, reason: error.message, isDamage: true };
+        }
       }
     } catch (error) {
-      if (!isArchiveDamage(error)) throw error;
-      this.damage.add(error.message);
-      const last = Math.min(segment.last, throughSlot);
-      if (next <= last) yield { slot: next, throughSlot: last, reason: error.message, isDamage: true };
+      rethrowWithCode(error);
     }
   }
 
-  private async holeAt(slot: number, throughSlot: number): Promise<Hole> {
-    const last = Math.min(
-      throughSlot,
-      (this.segments.find(({ first }) => first > slot)?.first ?? Number.POSITIVE_INFINITY) - 1,
-    );
+  /** The slots through the oldest base backup have expired. Later ones are lost. */
+  private async *holesOf({ first, last }: SlotRange): AsyncGenerator<Hole> {
     const oldestSlot = (await this.directory.list()).bases[0]?.slot ?? 0;
-    if (slot > oldestSlot)
-      return { slot, throughSlot: last, reason: `the archive has a gap at slot ${slot}`, isDamage: true };
-    this.hasExpiredFiles = true;
-    return { slot, throughSlot: Math.min(last, oldestSlot), reason: EXPIRED, isDamage: false };
+    if (first <= oldestSlot) {
+      this.hasExpiredFiles = true;
+      yield { slot: first, throughSlot: Math.min(last, oldestSlot), reason: EXPIRED, isDamage: false };
+    }
+    const slot = Math.max(first, oldestSlot + 1);
+    if (slot <= last)
+      yield { slot, throughSlot: last, reason: `the archive has a gap at slot ${slot}`, isDamage: true };
   }
 
   private async *readBase(name: string): AsyncGenerator<Buffer> {
