@@ -1,4 +1,4 @@
-/** Structured workflows on real replicas: the patterns of the guide, repairs, and bad input. structured-property.test.ts has the rest. */
+/** Structured workflows on real replicas: repairs, rare cases and bad input. See also patterns.quick.test.ts and structured-property.test.ts. */
 import { once } from 'node:events';
 import type { Job, Queue, WorkOptions } from '@kvd/client';
 import t, { type Test } from 'tap';
@@ -7,7 +7,6 @@ import { newLatch, resultOf, send } from './support/signal-races.js';
 import {
   DAY_MS,
   kv,
-  MODES,
   newQueue,
   QUIET,
   raise,
@@ -24,74 +23,6 @@ const namesOf = async (queue: Queue): Promise<string> =>
   (await queue.history('a')).map(({ name }) => name).join();
 const untilAborted = (signal: AbortSignal): Promise<never> =>
   once(signal, 'abort').then(() => raise(signal.reason));
-
-async function book(job: Job, city: string): Promise<unknown> {
-  await job.step(`reserve ${city}`, String);
-  try {
-    return await job.waitFor(city);
-  } catch (error) {
-    await job.nonCancelable((job) => job.step(`release ${city}`, String));
-    throw error;
-  }
-}
-
-for (const [mode, options] of MODES) {
-  t.test(`the wait of an earlier round leaves its signal to the next (${mode})`, async (t) => {
-    const handler = async (job: Job): Promise<unknown> => {
-      for (let round = 1; ; round += 1) {
-        const { key, value } = await job.race({
-          approved: (job) => job.waitFor<number>('x'),
-          reminder: (job) => job.sleep('week', DAY_MS),
-        });
-        if (key === 'approved') return [round, value?.toFixed()];
-      }
-    };
-    const queue = await begin(t, handler, options);
-    await waitsFor(queue, 'week');
-    await queue.runNow('a');
-    await waitsFor(queue, 'x#2');
-    t.notMatch(
-      (await kv.get(`kvd/queue/${queue.name}/suspended/a`))?.text(),
-      /untilMs/,
-      'it needs no recheck',
-    );
-    await send(queue, 'x');
-    t.strictSame(await resultOf(queue), [2, '1']);
-  });
-
-  t.test(`a listener receives the signals that were sent before the winner's (${mode})`, async (t) => {
-    const queue = newQueue();
-    await queue.add(null, { id: 'a' });
-    await send(queue, 'x', 'x', 'x', 'close', 'x');
-    const handler = async (job: Job): Promise<unknown> => {
-      const seen: unknown[] = [];
-      const listen = async (job: Job): Promise<never> => {
-        for (;;) seen.push(await job.waitFor('x'));
-      };
-      await job.race({ listen, closed: (job) => job.waitFor('close') });
-      return [seen, await job.waitFor('x')];
-    };
-    await start(t, handler, { ...STRUCTURED, ...options }, queue);
-    t.strictSame(await resultOf(queue), [[1, 2, 3], 5]);
-  });
-
-  t.test(`a canceled pool compensates, and a retry from the start completes it (${mode})`, async (t) => {
-    const branches = ['x', 'y', 'z'].map((city) => (job: Job) => book(job, city));
-    const queue = await begin(
-      t,
-      (job) => job.all(branches, { concurrency: 2 }).catch(() => job.step('notify', String)),
-      options,
-    );
-    await waitsFor(queue, 'y');
-    await queue.requestCancel('a');
-    await t.rejects(resultOf(queue), /was asked to cancel/);
-    t.equal(await namesOf(queue), 'reserve x,reserve y,kvd:cancel,release x,release y,kvd:skipped');
-    await t.rejects(queue.retry('a', { force: true }), { code: 'KVD_BAD_REQUEST' }, 'it stays canceled');
-    await queue.retry('a', { from: 'reserve x', revoke: 'kvd:cancel' });
-    await send(queue, 'z', 'y', 'x');
-    t.strictSame(await resultOf(queue), [3, 2, 1]);
-  });
-}
 
 for (const culprit of ['a step', 'the code of a branch'])
   t.test(
