@@ -255,7 +255,11 @@ finds(
 finds(
   "a wiped replica installs a removed member's snapshot",
   /oldestVersion/,
-  inState(({ guard }) => wrap(guard, 'mayInstall', () => () => true)),
+  inState(({ guard, initial }) => {
+    wrap(guard, 'mayInstall', () => () => true);
+    // Otherwise the replica waits for an initial snapshot until there is a leader, and hardly ever asks the removed member.
+    overrideProperty(initial, 'isUnavailable', () => true);
+  }),
   upgrading(IN_MEMORY),
 );
 // The second application may first be noticed as a command out of order.
