@@ -61,6 +61,7 @@ for (const [release, clusterVersion] of CLUSTER_VERSIONS)
     await old.close();
 
     await t.rejects(openDirectory(path, { ...REQUEST, initialCluster: '1=127.0.0.1:1,2=127.0.0.1:2' }), {
+      name: 'DirectoryError',
       kind: 'founding-differs',
     });
     t.same(
@@ -70,7 +71,11 @@ for (const [release, clusterVersion] of CLUSTER_VERSIONS)
     );
 
     t.same(await textsIn(await openDirectory(path, REQUEST)), textsThrough(50));
-    await t.rejects(openWith(release, path), { kind: 'newer-format' }, 'also before the first write');
+    await t.rejects(
+      openWith(release, path),
+      { name: 'DirectoryError', kind: 'newer-format' },
+      'also before the first write',
+    );
 
     const opened = await openDirectory(path, REQUEST);
     let last = 50;
@@ -103,6 +108,6 @@ test('a new directory that knows no members yet is refused by all releases but t
   await fill(opened, 1, 5);
   await opened.close();
   for (const [release] of CLUSTER_VERSIONS)
-    await t.rejects(openWith(release, path), { kind: 'newer-format' }, release);
+    await t.rejects(openWith(release, path), { name: 'DirectoryError', kind: 'newer-format' }, release);
   t.same(await textsIn(await openWith(PREVIOUS_RELEASE, path)), textsThrough(5));
 });
