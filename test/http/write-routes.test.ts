@@ -249,3 +249,14 @@ t.test('a body that is not text is refused, unless it is a value or an error', a
   t.match(await send('failJob', { params, body: Buffer.alloc(900_000, 'café', 'latin1') }), /^200 /);
   t.match(await kv.queue('errors').get('a'), { state: 'failed', error: /^caf\ufffd/ });
 });
+
+t.test(
+  'an add that 0.9.0 has stored under its key, with no reservation of the id, can be repeated',
+  async (t) => {
+    const params = { queue: 'upgraded', id: 'a' };
+    const first = await send('addJob', { params: { ...params, keep_ms: 0 }, body: 1 }, 'upgraded');
+    t.match(first, /^200 .*"added":true/);
+    t.equal(await send('addJob', { params, body: 1 }, 'upgraded'), first);
+    t.match(await send('addJob', { params, body: 2 }, 'upgraded'), /^409 /);
+  },
+);

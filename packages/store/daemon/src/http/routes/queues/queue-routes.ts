@@ -20,6 +20,7 @@ import {
   jobJson,
   type JobsPage,
   type JobState,
+  ERRORS,
   KvdError,
   LISTED_STATES,
   op,
@@ -106,14 +107,21 @@ export async function addJob(queue: QueueCall<JobValue>): Promise<HttpResponse> 
   const { query } = queue;
   const mutate = prepareMutation(queue.call);
   const options = readJobOptions(query, ENQUEUE_PARAMETERS);
-  const enqueue = op.enqueue(queue.keys.queue, queue.body ?? null, options);
-  return mutate({ type: 'txn', compares: [], success: [enqueue], failure: [] }, (result) => {
-    const [enqueueResult] = result.type === 'txn' ? result.results : [];
-    return jsonResponse(
-      200,
-      enqueueResult?.type === 'enqueued' ? { id: enqueueResult.id, added: enqueueResult.added } : {},
-    );
-  });
+  const add = (keepMs: number | undefined): Promise<HttpResponse> => {
+    const enqueue = op.enqueue(queue.keys.queue, queue.body ?? null, { ...options, keepMs });
+    return mutate({ type: 'txn', compares: [], success: [enqueue], failure: [] }, (result) => {
+      const [enqueueResult] = result.type === 'txn' ? result.results : [];
+      return jsonResponse(
+        200,
+        enqueueResult?.type === 'enqueued' ? { id: enqueueResult.id, added: enqueueResult.added } : {},
+      );
+    });
+  };
+  const response = await add(options.keepMs);
+  // An Idempotency-Key that 0.9.0 has stored belongs to the command with its default, which was 0 also for a chosen id.
+  const isKeyTaken = response.status === ERRORS.KVD_IDEMPOTENCY_CONFLICT.httpStatus;
+  const hasNewDefault = options.id !== undefined && options.keepMs === undefined;
+  return isKeyTaken && hasNewDefault && queue.call.headers.idempotencyKey !== undefined ? add(0) : response;
 }
 
 export function removeJob(queue: QueueCall): Promise<HttpResponse> {
