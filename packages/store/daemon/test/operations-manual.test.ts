@@ -91,12 +91,10 @@ const ELSEWHERE = [
   'KVD_JOB_FAILED',
   'KVD_NONDETERMINISTIC',
   'KVD_MACHINE_FAILED',
-  'KVD_RESULT_LOST',
   'KVD_BAD_FRAME',
   'KVD_PROTOCOL_VERSION',
   'KVD_WRONG_CLUSTER',
   'KVD_CLOSED',
-  'KVD_REJECTED',
 ];
 
 test('ERRORS explains every error, and gives its HTTP status', async (t) => {

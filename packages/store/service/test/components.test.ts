@@ -23,6 +23,7 @@ import { type RequestServerDependencies, RequestServer } from '../src/requests/r
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
 import { logSchedulerOf } from '../src/flow-control/log-scheduler.js';
 import { StateReader } from '../src/requests/state-reader.js';
+import { LogBuffers } from '../../../log/core/src/log-buffers.js';
 import { StepTracer } from '../../../log/core/src/live-trace/step-tracer.js';
 import { NO_EXPIRY } from './no-expiry.js';
 import {
@@ -299,6 +300,7 @@ function requestsTo(leader: number) {
     ports: { state: { appliedThrough: 0 } },
     service: { codec: kvPeerCodec, scheduler: logSchedulerOf(scheduler) },
     steps: new StepTracer(1),
+    buffers: new LogBuffers({}),
     toTicks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
     versions: { isBelowMinimum: false },
