@@ -315,7 +315,12 @@ function requestsTo(leader: number) {
     rateBytesOf: () => 0,
     nameOf: (token: string) => (token === 'stranger' ? '' : token),
   };
-  const log = createHandle({ ...parts, requests, membership: {} } as unknown as HandleDependencies);
+  const log = createHandle({
+    ...parts,
+    requests,
+    membership: {},
+    stateManager: {},
+  } as unknown as HandleDependencies);
   const deps = { log, state: { authState }, scheduler };
   const server = new RequestServer(deps as unknown as RequestServerDependencies);
   return { server, requests, scheduler, node, forwards };
