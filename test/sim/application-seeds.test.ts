@@ -174,7 +174,7 @@ finds(
   /^(exactly-once|command)/,
   inMetadata(({ ids }) => wrap(ids, 'get', () => () => null)),
 );
-// The second application may first be noticed as a command out of order.
+// The second application may first be noticed as a command out of order, or by a reader whose index was rebuilt without the bug.
 finds(
   'a resent group is applied again',
   /^(exactly-once|order)/,
@@ -265,7 +265,7 @@ finds(
 // The second application may first be noticed as a command out of order.
 finds(
   'a group is applied although its session may have been forgotten',
-  /^(exactly-once|order)/,
+  /^(exactly-once|order|entries)/,
   inMetadata(({ sessions }) =>
     wrap(
       sessions,
