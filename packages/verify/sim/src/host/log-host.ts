@@ -324,8 +324,9 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     if (this.phase !== 'down') this.crashTrigger = { ...trigger, fire };
   }
 
+  /** A trigger that has fired between two events stays armed, because the process already sends nothing. */
   disarmCrashTrigger(): void {
-    this.crashTrigger = null;
+    if (!this.isDying) this.crashTrigger = null;
   }
 
   /** Makes the state diverge from the other replicas', if the service can repair that. */
