@@ -102,6 +102,10 @@ test('one corrupt state and two lost disks during an upgrade leave five voters w
   t.equal((await runApplication(upgrading(HOLDING), 4302678623)).violation, null);
 });
 
+test('a log that is recovered twice writes nothing between its read and its new roles', async (t) => {
+  t.equal((await runApplication(APPLICATIONS['a machine with transactions'], 7278881168)).violation, null);
+});
+
 test('an index that is rebuilt from the log forgets sessions as the replica did', async (t) => {
   t.equal((await runApplication(STORED, 4302677307)).violation, null);
 });

@@ -62,11 +62,15 @@ export class RoleManager {
    */
   recoverLog(done: (error: Error | null) => void): void {
     const { logDriver, stateManager, node, tracer, service } = this.deps;
+    // The log may work again, after an earlier recovery. No write may follow the read until the roles are replaced.
+    node.onLogFailure();
     logDriver.reload((error, recovered) => {
       if (error) {
         done(error);
         return;
       }
+      // A write that was in flight has told the core that it may begin another.
+      node.onLogFailure();
       stateManager.killLearner();
       const restore = (): void => {
         // Discard all current roles, as the rule above demands, and tell the core the number of the last synced write.
