@@ -25,7 +25,7 @@ const MIB = 1024 * KIB;
 export const DISK_WAL_LIMITS: WalLimits = {
   segmentBytes: 16 * MIB,
   segmentSlots: 8192,
-  preallocateBytes: MIB,
+  preallocateBytes: 256 * KIB,
   spareSegments: 8,
   blockBytes: 4 * KIB,
   directBytesMin: 32 * KIB,
