@@ -10,7 +10,7 @@ const SHORT_LOG = { snapshotSlots: 8, alpha: 4 };
 
 async function readAll(
   log: Log<number, number>,
-  options: Omit<EntriesOptions, 'unknownOutcomes'> = {},
+  options: EntriesOptions = {},
 ): Promise<LogEntry<number>[]> {
   const entries = [];
   for await (const entry of log.entries({ follow: false, ...options })) entries.push(entry);

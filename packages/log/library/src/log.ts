@@ -41,7 +41,7 @@ interface RunningHost<Command, Result> {
     Log<Command, Result>,
     'submit' | 'read' | 'whileLeader' | 'backup' | 'addMember' | 'removeMember' | 'transferLeadership'
   > & {
-    entries(options?: EntriesOptions): AsyncGenerator<UncertainLogEntry<Command>>;
+    entries(options?: EntriesOptions<boolean>): AsyncGenerator<UncertainLogEntry<Command>>;
     status(): MachineStatus;
     observer: { isActive(): boolean; onApplied(index: number): void } | null;
   };
@@ -137,12 +137,10 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    *   KVD_STORAGE: the log on this replica's disk cannot be read. If only some commands are missing, the error's `nextIndex`
    *   is the first one after them. KVD_OUTCOME_UNKNOWN: it is not known whether the command at the error's `index` was rejected.
    */
-  entries(
-    options?: EntriesOptions & { readonly unknownOutcomes?: false | undefined },
-  ): AsyncGenerator<LogEntry<Command>>;
+  entries(options?: EntriesOptions): AsyncGenerator<LogEntry<Command>>;
   /** With `unknownOutcomes`, an entry may lack `rejected`. */
-  entries(options: EntriesOptions): AsyncGenerator<UncertainLogEntry<Command>>;
-  entries(options?: EntriesOptions): AsyncGenerator<UncertainLogEntry<Command>> {
+  entries(options: EntriesOptions<boolean>): AsyncGenerator<UncertainLogEntry<Command>>;
+  entries(options?: EntriesOptions<boolean>): AsyncGenerator<UncertainLogEntry<Command>> {
     return this.#host.replica.entries(options);
   }
 

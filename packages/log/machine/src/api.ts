@@ -28,7 +28,7 @@ export interface SubmitOptions extends CallOptions {
 }
 
 /** The options of `log.entries()`. */
-export interface EntriesOptions {
+export interface EntriesOptions<UnknownOutcomes extends boolean = false> {
   /** The index of the first command. It may lie in the future. Default: the oldest command that this replica still has. */
   readonly from?: number | undefined;
   /** With false, the iteration ends at the last command that was applied when it began. Default: true, which waits for more. */
@@ -37,7 +37,7 @@ export interface EntriesOptions {
    * With true, an entry whose outcome this replica cannot know has no `rejected`. By default, the iteration fails there with
    * KVD_OUTCOME_UNKNOWN, and the error has the entry's `index`.
    */
-  readonly unknownOutcomes?: boolean | undefined;
+  readonly unknownOutcomes?: UnknownOutcomes | undefined;
   /** Ends the iteration, which then fails with KVD_CLOSED. */
   readonly signal?: AbortSignal | undefined;
 }

@@ -287,7 +287,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     return this.call(() => this.requireService().reader.read(reader, options) as Promise<Awaited<T>>);
   }
 
-  async *entries(options: EntriesOptions = {}): AsyncGenerator<UncertainLogEntry<Command>> {
+  async *entries(options: EntriesOptions<boolean> = {}): AsyncGenerator<UncertainLogEntry<Command>> {
     this.checkOpen();
     yield* this.requireService().entries.entries(options, () => this.checkOpen()) as AsyncGenerator<
       UncertainLogEntry<Command>

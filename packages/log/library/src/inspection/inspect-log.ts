@@ -101,14 +101,14 @@ async function inspectArchive(path: string): Promise<LogInspection> {
  *   `nextIndex` is the `from` with which to continue.
  */
 export function storedEntries<Command = unknown>(
-  options: StoredEntriesOptions & { readonly unknownOutcomes?: false | undefined },
+  options: StoredEntriesOptions,
 ): AsyncGenerator<LogEntry<Command>, void, undefined>;
 /** With `unknownOutcomes`, an entry may lack `rejected`. */
 export function storedEntries<Command = unknown>(
-  options: StoredEntriesOptions,
+  options: StoredEntriesOptions<boolean>,
 ): AsyncGenerator<UncertainLogEntry<Command>, void, undefined>;
 export async function* storedEntries(
-  options: StoredEntriesOptions,
+  options: StoredEntriesOptions<boolean>,
 ): AsyncGenerator<UncertainLogEntry, void, undefined> {
   const { data, archive, from, unknownOutcomes, scratch } = checkOptionNames('storedEntries()', options, [
     'data',

@@ -14,7 +14,7 @@ export interface InspectLogOptions {
 }
 
 /** The options of {@link storedEntries}. It takes either `data` or `archive`. */
-export interface StoredEntriesOptions {
+export interface StoredEntriesOptions<UnknownOutcomes extends boolean = false> {
   /** The data directory of a replica, which must be closed. */
   readonly data?: string | undefined;
   /** The directory of `kvctl archive run`, which may be running. */
@@ -25,7 +25,7 @@ export interface StoredEntriesOptions {
    * With true, an entry has no `rejected` if the source has no outcome on which the replicas have agreed. By default, the iteration
    * fails there with KVD_OUTCOME_UNKNOWN, and the error has the entry's `index`.
    */
-  readonly unknownOutcomes?: boolean | undefined;
+  readonly unknownOutcomes?: UnknownOutcomes | undefined;
   /** An existing directory for a temporary copy of the log's index. Default: `os.tmpdir()`. */
   readonly scratch?: string | undefined;
 }

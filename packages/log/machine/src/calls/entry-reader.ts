@@ -48,7 +48,7 @@ export class EntryReader {
   }
 
   /** @param checkOpen throws once the log is closed */
-  async *entries(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<UncertainLogEntry> {
+  async *entries(options: EntriesOptions<boolean>, checkOpen: () => void): AsyncGenerator<UncertainLogEntry> {
     this.state.commands.readers += 1;
     try {
       yield* this.read(options, checkOpen);
@@ -57,7 +57,10 @@ export class EntryReader {
     }
   }
 
-  private async *read(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<UncertainLogEntry> {
+  private async *read(
+    options: EntriesOptions<boolean>,
+    checkOpen: () => void,
+  ): AsyncGenerator<UncertainLogEntry> {
     const { state, epoch } = this;
     const { commands } = state;
     const { from, follow = true, unknownOutcomes = false, signal } = checkOptions(options);
@@ -321,7 +324,7 @@ export function holeError(index: number, reason: string, nextIndex: number): Kvd
 }
 
 /** @throws KvdError KVD_BAD_REQUEST */
-function checkOptions(options: EntriesOptions): EntriesOptions {
+function checkOptions(options: EntriesOptions<boolean>): EntriesOptions<boolean> {
   const { from, follow, unknownOutcomes, signal } = checkOptionNames('entries()', options, [
     'from',
     'follow',

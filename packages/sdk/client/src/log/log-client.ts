@@ -63,13 +63,13 @@ export interface LogSubmitOptions extends OperationOptions {
 }
 
 /** The options of a log client's `entries()`. */
-export interface LogEntriesOptions {
+export interface LogEntriesOptions<UnknownOutcomes extends boolean = false> {
   /** The index of the first command. It may lie in the future. Default: the oldest command of the replica that answers. */
   readonly from?: number | undefined;
   /** With false, the iteration ends once it has every command that was acknowledged before it began. Default: true, which waits for more. */
   readonly follow?: boolean | undefined;
   /** Also yields the commands whose outcome the replica does not know, without `rejected`. Default: false. */
-  readonly unknownOutcomes?: boolean | undefined;
+  readonly unknownOutcomes?: UnknownOutcomes | undefined;
   /**
    * The iteration fails with KVD_UNAVAILABLE once no replica with a quorum has answered for this many ms. An idle log does not
    * count. Default: no limit, or the client's `timeoutMs` with `follow: false`.
@@ -190,12 +190,10 @@ export class LogClient<Command = unknown, Result = unknown> {
    *   that can be reached has the next command. KVD_STORAGE and KVD_OUTCOME_UNKNOWN likewise. KVD_UNAVAILABLE: see `timeoutMs`.
    *   KVD_CLOSED: the signal has fired, or the client is closed.
    */
-  entries(
-    options?: LogEntriesOptions & { readonly unknownOutcomes?: false | undefined },
-  ): AsyncGenerator<LogClientEntry<Command>>;
+  entries(options?: LogEntriesOptions): AsyncGenerator<LogClientEntry<Command>>;
   /** With `unknownOutcomes`, an entry may lack `rejected`. */
-  entries(options: LogEntriesOptions): AsyncGenerator<UncertainLogClientEntry<Command>>;
-  async *entries(options: LogEntriesOptions = {}): AsyncGenerator<UncertainLogClientEntry<Command>> {
+  entries(options: LogEntriesOptions<boolean>): AsyncGenerator<UncertainLogClientEntry<Command>>;
+  async *entries(options: LogEntriesOptions<boolean> = {}): AsyncGenerator<UncertainLogClientEntry<Command>> {
     const driver = this.#driver;
     checkOptionNames('entries()', options, ['from', 'follow', 'unknownOutcomes', 'timeoutMs', 'signal']);
     if (options.from !== undefined && !(Number.isSafeInteger(options.from) && options.from >= 1))

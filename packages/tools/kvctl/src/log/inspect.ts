@@ -59,7 +59,7 @@ const exitCodeFor = ({ damage }: LogInspection): ExitCode => (damage.length > 0 
 /** Continues after damaged commands where it can. Returns the KVD_STORAGE error that has ended the list, or null. */
 async function printEntries(
   out: Output,
-  source: StoredEntriesOptions,
+  source: StoredEntriesOptions<boolean>,
   from: number | undefined,
 ): Promise<KvdError | null> {
   try {
