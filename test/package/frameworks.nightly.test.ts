@@ -51,13 +51,14 @@ const USE_TIMERS = `async function useTimers(data) {
     const lease = await kv.lease.grant({ ttlMs: 3_000, keepAlive: true });
     await kv.put('held', '1', { lease: lease.id });
     const queue = kv.queue('q');
+    class Declined extends Error {}
     const worker = queue.workflow(async (job) => {
       // Under Jest, these come from another realm.
       const fields = structuredClone({ at: new Date(5), ids: new Set([1]), names: new Map([[1, 2]]) });
-      const error = await job.step('fail', () => Promise.reject(Object.assign(new Error(), fields)), { attempts: 1 }).catch((error) => error);
+      const error = await job.step('fail', () => Promise.reject(Object.assign(new Declined(), fields)), { attempts: 1 }).catch((error) => error);
       await job.race({ slept: (job) => job.sleep('longer than the lease', 3_500), never: (job) => job.waitFor('never') });
       return [error.at.getTime(), error.ids.size, error.names.size];
-    });
+    }, { errorClasses: { Declined } });
     await queue.add({}, { id: 'a', attempts: 1 });
     assert.equal(String(await queue.result('a')), '5,1,1');
     assert.ok(await kv.get('held'), 'the lease was renewed');
