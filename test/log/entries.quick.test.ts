@@ -8,10 +8,7 @@ import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 /** The log is truncated soon after each of the frequent snapshots. */
 const SHORT_LOG = { snapshotSlots: 8, alpha: 4 };
 
-async function readAll(
-  log: Log<number, number>,
-  options: EntriesOptions = {},
-): Promise<LogEntry<number>[]> {
+async function readAll(log: Log<number, number>, options: EntriesOptions = {}): Promise<LogEntry<number>[]> {
   const entries = [];
   for await (const entry of log.entries({ follow: false, ...options })) entries.push(entry);
   return entries;

@@ -84,7 +84,7 @@ test('a replica joins a running cluster, becomes a voter, changes its address, i
     t,
     run(4, '--listen', `127.0.0.1:${fourth}`),
     2,
-    /knows none of its members yet: --join must be given/,
+    /knows none of its members yet: --join must name one of them/,
   );
 
   await Promise.all(initialMembers.map((_, i) => run(i + 1, '--peers', peersOf(initialMembers)).ready()));

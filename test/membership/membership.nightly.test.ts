@@ -102,6 +102,7 @@ test('replicas of a cluster of five lose their disks one after another, and each
 
 test('a cluster grows from one replica to five, shrinks to three, and replaces all three', async (t) => {
   const { cluster, writers } = await underLoad(t, { replicas: 1 });
+  await cluster.prepareToGrow();
   const fromMs = performance.now();
   const since = (): string => `${((performance.now() - fromMs) / 1_000).toFixed(1)} s`;
   for (const id of [await cluster.join(), await cluster.join(), await cluster.join(), await cluster.join()]) {

@@ -16,7 +16,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import type { Test } from 'tap';
 import { connect, type KvdClient } from '@kvd/client';
-import { freePorts, getJson, hasExited, ProcessCluster } from '@kvd/processes';
+import { type Discovery, freePorts, getJson, hasExited, ProcessCluster } from '@kvd/processes';
 import type { MembersReport } from '@kvd/store-protocol';
 import type { ReplicaStatus } from '@kvd/store-service';
 
@@ -63,6 +63,7 @@ export class TestCluster extends ProcessCluster {
   /** Stops load generators that a failed test has left running. */
   isClosed = false;
   private readonly joinFlags = new Map<number, readonly string[]>();
+  private isFounderJoining = false;
 
   constructor(
     private readonly ports: number[],
@@ -105,6 +106,18 @@ export class TestCluster extends ProcessCluster {
     this.joinFlags.set(id, flags);
     await this.start(id);
     return id;
+  }
+
+  /** Restarts a sole founder with --join, which it needs before it adds a member. */
+  async prepareToGrow(): Promise<void> {
+    await this.stop(1);
+    this.isFounderJoining = true;
+    await this.restart(1);
+  }
+
+  protected override discoveryOf(id: number): Discovery {
+    if (id !== 1 || !this.isFounderJoining) return super.discoveryOf(id);
+    return { type: 'join', address: this.address(id), others: this.ids.map((each) => this.address(each)) };
   }
 
   /** Gives a stopped replica another port. */

@@ -85,7 +85,7 @@ export abstract class ProcessCluster {
     process.removeListener('exit', this.killAll);
   }
 
-  private discoveryOf(id: number): Discovery {
+  protected discoveryOf(id: number): Discovery {
     const { initialMembers, witnesses = [] } = this.layout;
     if (id > initialMembers) {
       const others = this.joinTargets.filter((other) => other !== id).map((other) => this.address(other));
