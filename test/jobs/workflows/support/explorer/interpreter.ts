@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { type Job, type KvdError, op, PermanentError, type StepContext } from '@kvd/client';
 import type { JobData, ObservedJob, QueueName } from './jobs.js';
-import type { Oracle, Run } from './oracle.js';
+import type { AttemptEnd, Oracle, Run } from './oracle.js';
 import type { Program } from './programs.js';
 
 /** `throws` leaves further attempts, and `fails` does not. Both are errors of its own. `stops` throws the reason of its signal. */
@@ -161,16 +161,20 @@ export class Interpreter {
     undoes?: string,
   ): Promise<string> {
     const task = async ({ idempotencyKey, signal, attempt }: StepContext): Promise<string> => {
+      let isPostponed = false;
+      // The attempt of a lost worker does not count, and a postponement uses none.
+      const onEnded = (end: AttemptEnd): void => {
+        if (!run.isAbandoned() && !isPostponed) this.oracle.onAttemptEnded(run, path, end);
+      };
       try {
         if (timesOut) await this.timeOut(run, path, idempotencyKey, signal);
-        await this.perform(job, run, path, idempotencyKey, signal, undoes);
+        await this.perform(job, run, path, idempotencyKey, signal, undoes, () => (isPostponed = true));
       } catch (error) {
         const hasAttemptsLeft = !(error instanceof PermanentError) && attempt < STEP_OPTIONS.attempts;
-        // The attempt of a lost worker does not count.
-        if (!run.isAbandoned()) this.oracle.onAttemptEnded(run, path, hasAttemptsLeft && !interruptible);
+        onEnded(hasAttemptsLeft && !interruptible ? 'will be retried' : 'failed');
         throw error;
       }
-      if (!run.isAbandoned()) this.oracle.onAttemptEnded(run, path, false);
+      onEnded('succeeded');
       if (undoes !== undefined) this.oracle.onUndone(undoes);
       return idempotencyKey;
     };
@@ -197,6 +201,7 @@ export class Interpreter {
     key: string,
     signal: AbortSignal,
     undoes?: string,
+    onPostponed?: () => void,
   ): Promise<void> {
     this.oracle.onEffectBegun(run, path);
     const ending = await new Promise<Ending>((resolve) => {
@@ -208,7 +213,10 @@ export class Interpreter {
       this.activities.add(activity);
     });
     // Only a request that was turned away is known to have had no effect.
-    if (ending === 'postpones') return job.release({ delayMs: DELAY_MS });
+    if (ending === 'postpones') {
+      onPostponed?.();
+      return job.release({ delayMs: DELAY_MS });
+    }
     this.oracle.onEffect(run, path, key, undoes);
     if (ending === 'fails') throw new PermanentError(`${path} has failed`);
     if (ending === 'throws') throw new Error(`${path} has thrown`);

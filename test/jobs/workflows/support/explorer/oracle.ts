@@ -47,6 +47,8 @@ export interface Run {
   readonly answeredSteps: Set<string>;
 }
 
+export type AttemptEnd = 'succeeded' | 'failed' | 'will be retried';
+
 /** What the oracle remembers of a job. */
 interface Facts {
   run?: Run;
@@ -69,6 +71,10 @@ interface Facts {
   readonly interrupted: Set<string>;
   /** The steps whose last attempt has failed, and was not their last. A cancellation leaves them their other attempts. */
   readonly retrying: Set<string>;
+  /** The steps whose latest attempt has failed. */
+  readonly failed: Set<string>;
+  /** True if the latest attempt of the job has ended without its handler. */
+  isInterrupted: boolean;
   /** Any of its runs has been interrupted. */
   wasInterrupted: boolean;
 }
@@ -113,6 +119,8 @@ export class Oracle {
       openSagas: new Map<string, string>(),
       interrupted: new Set<string>(),
       retrying: new Set<string>(),
+      failed: new Set<string>(),
+      isInterrupted: false,
       wasInterrupted: false,
     };
     this.facts.set(job, facts);
@@ -134,7 +142,7 @@ export class Oracle {
       answeredSteps: new Set<string>(),
     };
     const run: Run = { job, isAbandoned, ...sets, losers: new Map(), races: new Map() };
-    this.of(job).run = run;
+    Object.assign(this.of(job), { run, isInterrupted: false });
     return run;
   }
 
@@ -185,10 +193,12 @@ export class Oracle {
     else this.checkRivals(run, path);
   }
 
-  onAttemptEnded({ job }: Run, path: string, hasAttemptsLeft: boolean): void {
-    const { retrying } = this.of(job);
-    if (hasAttemptsLeft) retrying.add(path);
+  onAttemptEnded({ job }: Run, path: string, end: AttemptEnd): void {
+    const { retrying, failed } = this.of(job);
+    if (end === 'will be retried') retrying.add(path);
     else retrying.delete(path);
+    if (end === 'succeeded') failed.delete(path);
+    else failed.add(path);
   }
 
   private checkRivals({ job, races, waits }: Run, path: string): void {
@@ -263,7 +273,7 @@ export class Oracle {
     const wasCanceledEarlier = isCanceled && dispatchesBefore < job.dispatches;
     for (const path of run?.pending ?? [])
       if (!wasCanceledEarlier || run?.begun.has(path)) interrupted.add(path);
-    this.of(job).wasInterrupted = true;
+    Object.assign(this.of(job), { wasInterrupted: true, isInterrupted: true });
   }
 
   /** A step that postpones its job cuts off the others. It has had no effect itself, unless an earlier run was interrupted. */
@@ -299,6 +309,8 @@ export class Oracle {
     const facts = this.of(job);
     facts.isDetached = true;
     facts.retrying.clear();
+    // A failed step has begun. If a retry reopens it after the loss of a worker, it is finished like one that was cut off (rule H4).
+    if (facts.isInterrupted) for (const path of facts.failed) facts.interrupted.add(path);
     if (forgotten.length > 0) facts.patches.clear();
     if (forgotten.length > 0 && !job.hasRequest)
       Object.assign(facts, { isRequested: false, isCanceledByParent: false, isCanceled: false });
