@@ -372,8 +372,9 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
     if (stopReason !== undefined || this.current !== undefined) {
       const reason = stopReason ?? (this.settlement === undefined ? this.evictionError() : HANDLER_ENDED);
       this.abandonment = { reason, isStopped: stopReason !== undefined };
-      // Such a call rejects now, and what the handler does then is no reason to resume the job.
-      if (this.current?.steps.isBackingOff || this.current?.flow.hasDeferredEnd)
+      // Such a call rejects now, or such a cleanup begins. What the handler does then is no reason to resume the job.
+      const { steps, flow } = this.current ?? {};
+      if (steps?.isBackingOff || flow?.hasDeferredEnd || flow?.hasDelayedCleanups)
         this.hasRequestedResume = true;
       this.current?.close(reason);
       if (this.controller !== undefined) void this.signal;

@@ -53,6 +53,9 @@ export const EFFECT_SCOPES: readonly EffectScope[] = [
   scope('branches', both(all(KIT, FEE)), ['cancel'], { failure: 1 }),
   scope('steps in Promise.all', both(promiseAll(KIT, FEE)), [], { failure: 2, order: 1 }),
   scope('a child in Promise.all', both(promiseAll(child('depot', KIT), FEE)), [], { failure: 1, order: 1 }),
+  scope('a compensation that waits for a child', both(promiseAll(child('depot', KIT), FEE)), [], {
+    failure: 2,
+  }),
   scope('a saga in a child', compensated(['kit'], sequence(child('depot', SAGA), pause)), ['cancel'], {
     failure: 1,
   }),

@@ -320,6 +320,11 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     return this.ends.isJobEnding;
   }
 
+  /** They begin when the run is closed. */
+  get hasDelayedCleanups(): boolean {
+    return !this.delayed.isEmpty;
+  }
+
   get hasWork(): boolean {
     return this.cancellations.hasWork || this.delayed.hasWork || this.ends.hasWork;
   }
