@@ -2,7 +2,7 @@
  * Damages or deletes each file of an archive in turn. Then either a replay reaches what the tools have promised, or they have
  * said why not. An archiver, whether it runs meanwhile or starts later, counts the damage and makes the present restorable again.
  */
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { ArchiveDirectory, lockArchive, maintainArchive } from '@kvd/archive';
 import { ARCHIVED_LOG } from '@kvd/log-library/archive';
@@ -37,7 +37,8 @@ const FAULTS = {
   deleted: (file: string) => rmSync(file, { force: true }),
   'flipped in the middle': (file: string) => flip(file, 0.5),
   'flipped at the start': (file: string) => flip(file, 0),
-  truncated: (file: string) => writeFileSync(file, readFileSync(file).subarray(0, -2)),
+  'cut off at the end': (file: string) => truncateSync(file, Math.max(0, statSync(file).size - 2)),
+  'cut off in the middle': (file: string) => truncateSync(file, Math.floor(statSync(file).size / 2)),
 } as const;
 type Fault = keyof typeof FAULTS;
 
@@ -57,8 +58,17 @@ async function statusOf(archive: string, depth: 'summary' | 'full'): Promise<Sta
 
 const hasData = (name: string): boolean => /^(base|log)-/.test(name);
 
-/** Returns what `status` says, after a replay to each end of a recovery window that it names. */
-async function checkPromises(t: Test, subject: Subject, archive: string, what: string): Promise<Status> {
+/**
+ * Returns what `status` says, after a replay to each end of a recovery window that it names.
+ * @param last the last revision that was archived
+ */
+async function checkPromises(
+  t: Test,
+  subject: Subject,
+  archive: string,
+  last: number,
+  what: string,
+): Promise<Status> {
   const status = await statusOf(archive, 'summary');
   const { exitCode, revision, gaps, damages } = status;
   t.match(await statusOf(archive, 'full'), { exitCode, revision }, `${what}: check agrees with status`);
@@ -69,8 +79,14 @@ async function checkPromises(t: Test, subject: Subject, archive: string, what: s
   if (exitCode === 0)
     t.equal(await subject.replay(archive).catch(String), revision, `${what}: reaches the end`);
   else t.ok(revision === null || gaps.length + damages.length > 0, `${what}: says why not`);
-  if (gaps.at(-1)?.beforeRevision === null)
-    await t.rejects(subject.replay(archive), `${what}: a replay without a target does not end early`);
+  // A segment that is damaged only after its last slot counts as a gap, although a replay may get through it.
+  if (gaps.at(-1)?.beforeRevision === null) {
+    const end = await subject.replay(archive).catch((error) => error.code ?? error.kind ?? String(error));
+    t.ok(
+      [last, 'KVD_STORAGE', 'damaged'].includes(end),
+      `${what}: a replay without a target reaches ${last} or reports damage: ${end}`,
+    );
+  }
   return status;
 }
 
@@ -109,7 +125,7 @@ async function build(t: Test, service: 'log' | 'store') {
   const revision = await archiveChanges(subject, next, 2);
   await next.stop();
   t.match(next.archiver.metrics, { damages: 0, gaps: 0 }, 'an intact archive raises no alert');
-  t.match(await checkPromises(t, subject, pristine, 'intact'), { exitCode: 0, revision });
+  t.match(await checkPromises(t, subject, pristine, revision, 'intact'), { exitCode: 0, revision });
   return { subject, pristine, revision };
 }
 
@@ -119,7 +135,7 @@ for (const service of ['log', 'store'] as const) {
     for (const name of filesIn(pristine))
       for (const fault of (Object.keys(FAULTS) as Fault[]).slice(
         0,
-        name.startsWith('base') ? 4 : scaled(2, 4),
+        name.startsWith('base') ? 5 : scaled(2, 5),
       )) {
         const what = `${name} ${fault}`;
         const archive = copyOf(subject, pristine);
@@ -129,7 +145,7 @@ for (const service of ['log', 'store'] as const) {
           await t.resolves(async () => (await lockArchive(archive))(), what);
           continue;
         }
-        const status = await checkPromises(t, subject, archive, what);
+        const status = await checkPromises(t, subject, archive, revision, what);
         if (!hasData(name)) t.equal(status.revision, revision, `${what}: nothing is lost`);
         else if (fault !== 'deleted' || !name.endsWith('.part'))
           t.match(status, { exitCode: 1, damages: [{ name }] }, what);
@@ -141,7 +157,7 @@ for (const service of ['log', 'store'] as const) {
           await running.until(() => running.archiver.metrics.damages > 0, `the count of ${what}`);
         await untilHealed(subject, running, archive, revision);
         await running.stop();
-        t.equal((await checkPromises(t, subject, archive, `${what}, healed`)).revision, revision);
+        t.equal((await checkPromises(t, subject, archive, revision, `${what}, healed`)).revision, revision);
       }
   });
 
@@ -162,7 +178,7 @@ for (const service of ['log', 'store'] as const) {
           `the repair of ${what}`,
         );
       await running.stop();
-      t.equal((await checkPromises(t, subject, archive, what)).revision, revision);
+      t.equal((await checkPromises(t, subject, archive, revision, what)).revision, revision);
     };
     const { bases, segments } = await new ArchiveDirectory(pristine).list();
     const expiring = segments.filter(({ last }) => last <= (bases[0]?.slot ?? 0)).map(({ name }) => name);
@@ -190,7 +206,7 @@ for (const service of ['log', 'store'] as const) {
       const revision = await archiveChanges(subject, running, 2);
       rmSync(path.join(archive, filesIn(archive).findLast((name) => name.endsWith(kind)) ?? ''));
       await running.stop();
-      t.match(await checkPromises(t, subject, archive, kind), { exitCode: 0, revision });
+      t.match(await checkPromises(t, subject, archive, revision, kind), { exitCode: 0, revision });
     }
   });
 }
@@ -217,7 +233,7 @@ test('slots that no replica has any more are covered with a new base backup, and
   await untilHealed(subject, running, archive, revision);
   await running.stop();
   t.equal(running.archiver.metrics.damages, 1);
-  t.match(await checkPromises(t, subject, archive, name), {
+  t.match(await checkPromises(t, subject, archive, revision, name), {
     exitCode: 1,
     revision,
     damages: [{ name }],
