@@ -41,6 +41,7 @@ export const SMALL_SCOPES: readonly Scope[] = [
   scope('a step in two sagas or workflows', programsOf(WRAPPED_STEPS, 3), upTo(1, { intervention: 0 })),
   scope('nested pools', [NESTED_POOLS], upTo(2, { intervention: 0, failure: 1, order: 1 })),
   scope('a deadline and a child', [fork('race', SLEEP, CHILD)], FAILURE_AND_EVENT),
+  scope('a race of two steps', [fork('race', STEP, STEP)], FAILURE_AND_EVENT),
   scope('a signal and a step', [fork('race', SIGNAL, STEP)], FAILURE_AND_EVENT),
   scope('a step and then finish()', [fork('sequence', STEP, { type: 'finish' })], upTo(1)),
   scope('a step that is held or audited', [around('hold', STEP), around('audited', STEP)], FAILURE_AND_EVENT),

@@ -258,15 +258,19 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     const error = canceledError(`the branch was canceled, because ${reason}`);
     const loss = { ...cause, clock: this.context.clock };
     for (const scope of scopes) this.cancel(scope, error, loss);
+    if (this.isFirstSinceFailure) this.context.steps.forgetInterruption();
   }
 
   /** Must be called at the request's place in the history. */
   onCancelRequest(): void {
     this.cancelRequest.error = cancelRequestError(this.context.target.id);
     this.cancel(this.root, this.cancelRequest.error);
-    // Only a handler that has ended records its compensations. If that record was still pending, no handler has run since.
-    const isFirstSinceFailure = this.context.store.appliedRetry?.compensations !== undefined;
-    this.cancellations.preventUnbegun(isFirstSinceFailure || this.turns.feed.request?.idle === true);
+    this.cancellations.preventUnbegun(this.isFirstSinceFailure || this.turns.feed.request?.idle === true);
+  }
+
+  /** Rule H4. Only a handler that has ended records its compensations. If that record was still pending, no handler has run since. */
+  private get isFirstSinceFailure(): boolean {
+    return this.context.store.appliedRetry?.compensations !== undefined;
   }
 
   private cancel(scope: Scope, error: KvdError, loss?: BranchLoss): void {
