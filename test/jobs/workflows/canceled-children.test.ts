@@ -166,3 +166,25 @@ for (const how of ['requestCancel', 'cancel'] as const)
     await parents.retry('a', { from: 'order' });
     await reaches(children, 'suspended', 'k');
   });
+
+t.test('a child of work() that was canceled twice before it started runs when its parent does', async (t) => {
+  const children = newQueue();
+  const parents = await start(t, (job) => job.call('order', children, null, { id: 'k' }));
+  const workUntilParentIs = async (state: 'failed' | 'done'): Promise<void> => {
+    const worker = children.work(() => 'shipped', QUIET);
+    t.teardown(() => worker.close());
+    await reaches(parents, state, 'a');
+    await worker.close();
+  };
+  await reaches(children, 'waiting', 'k');
+  await children.requestCancel('k');
+  await workUntilParentIs('failed');
+  await children.retry('k', { from: 'kvd:cancel' });
+  await parents.requestCancel('a');
+  await reaches(parents, 'suspended', 'a');
+  await workUntilParentIs('failed');
+
+  await parents.retry('a', { from: 'kvd:cancel' });
+  await workUntilParentIs('done');
+  t.equal(await parents.result('a'), 'shipped');
+});

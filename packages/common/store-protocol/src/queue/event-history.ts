@@ -85,8 +85,16 @@ export async function readWaits(
   return waits;
 }
 
-export async function readHistory(read: HistoryReader, keys: QueueKeys, id: string): Promise<StoredHistory> {
-  const [steps, waits] = await Promise.all([readSteps(read, keys, id), readWaits(read, keys, id)]);
+export async function readHistory(
+  read: HistoryReader,
+  keys: QueueKeys,
+  id: string,
+  onWithdrawn?: () => void,
+): Promise<StoredHistory> {
+  const [steps, waits] = await Promise.all([
+    readSteps(read, keys, id),
+    readWaits(read, keys, id, onWithdrawn),
+  ]);
   return { steps, waits };
 }
 

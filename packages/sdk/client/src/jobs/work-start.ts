@@ -31,8 +31,12 @@ import { LINEARIZABLE, retryTransient } from './retry.js';
 /** Returns undefined if the handler is to be called. */
 export async function checkStart({ context, reference, assigned }: Dispatch): Promise<RunEnd | undefined> {
   const { kv, keys, session } = context;
+  let hasCallRecords = false;
+  const onWithdrawn = (): void => {
+    hasCallRecords = true;
+  };
   const history = await retryTransient(
-    () => readHistory(historyReader(kv, LINEARIZABLE), keys, reference.id),
+    () => readHistory(historyReader(kv, LINEARIZABLE), keys, reference.id, onWithdrawn),
     session.signal,
   );
   const { steps, waits } = history;
@@ -53,7 +57,9 @@ export async function checkStart({ context, reference, assigned }: Dispatch): Pr
     (hasLostWorker(assigned) && hasUnmarkedStep(steps)) ||
     (await exists(flagKey));
   if (hasBegunToCompensate) return undefined;
-  const operations = steps.length === 0 ? [] : storeRetry(keys, reference, history, canceledRetryOf(history));
+  // Rule J14: a parent only lifts the request of a job that has a history. The next worker removes it if this record says so.
+  const hasHistory = steps.length > 0 || hasCallRecords;
+  const operations = hasHistory ? storeRetry(keys, reference, history, canceledRetryOf(history)) : [];
   // Rule J18: any earlier run may have had an effect, also outside of steps. A failure, a release and a retry each leave `tries/ID`.
   const hasRun =
     steps.length > 0 || hasLostWorker(assigned) || (await exists(keys.keyOf('tries', reference.id)));
