@@ -153,16 +153,24 @@ test('after a crash at any point, each command is applied once, and no result is
   const root = mkdtempSync(path.join(tmpdir(), 'kvd-transactions-'));
   t.teardown(() => rmSync(root, { recursive: true }));
   const program = fileURLToPath(new URL('./support/transactional.mjs', import.meta.url));
-  const run = (data: string, crashAt: number) =>
-    JSON.parse(spawnSync(process.execPath, [program, data, String(crashAt)], { encoding: 'utf8' }).stdout);
+  const run = (...args: string[]) =>
+    JSON.parse(spawnSync(process.execPath, [program, ...args], { encoding: 'utf8' }).stdout);
   const expected = { outcomes: [1, 'not two', 2, 3, 4, 5], state: { index: 6, amounts: [1, 3, 4, 5, 6] } };
-  const points = new Set();
-  for (let crashAt = 1; ; crashAt += 1) {
-    const data = path.join(root, String(crashAt));
-    const { killed } = run(data, crashAt);
-    if (killed === undefined) break;
-    points.add(killed);
-    t.strictSame(run(data, 0), expected, `point ${crashAt}: ${killed}`);
+  // The number of transactions differs from run to run, so each point has a count of its own.
+  const leastPasses = {
+    'before run': 2,
+    'in apply': 6,
+    'before the commit': 2,
+    'after the commit': 2,
+    'after the results': 2,
+  };
+  for (const [point, least] of Object.entries(leastPasses)) {
+    let crashes = 0;
+    for (; ; crashes += 1) {
+      const data = path.join(root, `${point} ${crashes}`);
+      if (!run(data, point, String(crashes + 1)).killed) break;
+      t.strictSame(run(data), expected, `${point}, pass ${crashes + 1}`);
+    }
+    t.ok(crashes >= least, `${crashes} crashes ${point}`);
   }
-  t.equal(points.size, 5);
 });

@@ -1,14 +1,14 @@
 // A cluster of one whose machine commits to a file in aroundApply(). It submits the commands 1 to 6 with ids, and prints their
-// outcomes and its state. It is killed at the Nth point that its machine passes, or after it has delivered a result.
+// outcomes and its state. Given the name of a point and N, it is killed when it passes that point for the Nth time.
 import fs from 'node:fs';
 import { openLog, Rejection } from '@kvd/log-library';
 
-const [data, crashAt] = process.argv.slice(2);
+const [data, crashAt, nth] = process.argv.slice(2);
 const file = `${data}.json`;
-let points = 0;
+let passes = 0;
 function point(name) {
-  if (++points !== Number(crashAt)) return;
-  fs.writeSync(1, JSON.stringify({ killed: name }));
+  if (name !== crashAt || ++passes !== Number(nth)) return;
+  fs.writeSync(1, JSON.stringify({ killed: true }));
   process.kill(process.pid, 'SIGKILL');
 }
 
