@@ -71,10 +71,11 @@ export class InitialSnapshot {
     driver.requireUnused();
     this.isWanted = true;
     if (!driver.hasOwnStorage) return;
-    // Such a machine gets only slots that are on disk, so it has not been migrated while the log is new.
-    if (isNew && driver.mayMigrateFirstState) await this.saveUnmigrated();
-    else if (!isNew && needsRestore && names.includes(UNMIGRATED_SNAPSHOT))
-      await this.restoreFile(UNMIGRATED_SNAPSHOT);
+    // Such a machine gets only slots that are on disk, so it has not been migrated while the log is new. Nor has it if the
+    // earlier starts were of a program without a migration, which saves nothing.
+    if (!isNew && names.includes(UNMIGRATED_SNAPSHOT)) {
+      if (needsRestore) await this.restoreFile(UNMIGRATED_SNAPSHOT);
+    } else if (driver.mayMigrateFirstState) await this.saveUnmigrated();
   }
 
   /** True while this replica must apply nothing, because it lacks the cluster's initial state. */
