@@ -98,6 +98,21 @@ test('storage whose initial snapshot is damaged is not migrated again', async (t
   t.equal((await runApplication(upgrading(HOLDING_STORED), 4294967398)).violation, null);
 });
 
+test('a wrong initial state and the new member that has fetched it do not outvote the right one', async (t) => {
+  const overrides = inReplica((replica) =>
+    alterTrustEvents(replica, (event) => (event.type === 'copy-begun' ? null : event)),
+  );
+  for (const seed of [4294967920, 4294967941]) {
+    t.equal((await runApplication(HOLDING_STORED, seed)).violation, null);
+    const { violation } = await runApplication(HOLDING_STORED, seed, { overrides });
+    t.equal(violation?.rule, 'S12', 'the seed still has that case');
+  }
+});
+
+test('storage is not migrated again if the program changes before the first version takes effect', async (t) => {
+  t.equal((await runApplication(upgrading(HOLDING_STORED), 4294968482)).violation, null);
+});
+
 test('one corrupt state and two lost disks during an upgrade leave five voters without a majority', async (t) => {
   t.equal((await runApplication(upgrading(HOLDING), 4302678623)).violation, null);
 });

@@ -195,8 +195,11 @@ const MESSAGES = {
   ],
   /** Asks for a block of the snapshot of index 0 (initial-snapshot-transfer.ts). Requires the capability `initial-snapshot-transfer`. */
   'initial-snapshot-query': [90, { offset: uint('offset') }],
-  /** The block is empty if the sender has none. */
-  'initial-snapshot-block': [91, { offset: uint('offset'), block: bin('block', SNAPSHOT_BLOCK_BYTES_MAX) }],
+  /** The block is empty if the sender has none. `isAgreed`: a majority has agreed with the sender's state after a command. */
+  'initial-snapshot-block': [
+    91,
+    { offset: uint('offset'), block: bin('block', SNAPSHOT_BLOCK_BYTES_MAX), isAgreed: bool('is agreed') },
+  ],
 } as const;
 
 export type Request = OneOf<typeof REQUESTS>;

@@ -174,7 +174,7 @@ export class DivergenceDetector {
       node.digest = this.response;
     }
     const { own, verdict } = comparison;
-    const { agreedIndex } = trust.current;
+    const { agreedIndex } = trust;
     // Whatever has begun a contest, a state that has a hash of its contents needs that hash to end it.
     const hasContentHash = own !== null && own.contentHash !== 'none';
     switch (verdict.type) {

@@ -46,6 +46,10 @@ export class TrustView implements LogTrust {
     return this.value.isCopy;
   }
 
+  get agreedIndex(): number {
+    return this.value.agreedIndex;
+  }
+
   // Health
 
   get isTrusted(): boolean {

@@ -1,6 +1,9 @@
 /**
  * Brings the snapshot of index 0 to a replica that was not an initial member (initial-snapshot.ts). It then replays the log
- * like the others, and so has the whole log and a state that is no mere copy.
+ * like the others, and so has the whole log.
+ *
+ * Rule: its state is a copy (S12), unless a majority has agreed with the sender's state after a command.
+ * Why it matters: an initial member may have begun with a wrong state, and the two would outvote the only right one.
  *
  * It asks one peer at a time, for one block at a time. If no peer has the file, the log fetches a regular snapshot instead.
  */
@@ -81,17 +84,20 @@ export class InitialSnapshotTransfer {
   onQuery(from: ReplicaId, { offset }: Message<'initial-snapshot-query'>): void {
     const { initial, ports } = this.state;
     if (initial.isExpected) return;
+    const isAgreed = this.log.trust.agreedIndex > 0;
     void withFile(ports.files, INITIAL_SNAPSHOT, (file) => readBlockAt(file, offset))
       .catch(() => NO_BLOCK)
-      .then((block) => this.log.peers.send<Message>(from, { type: 'initial-snapshot-block', offset, block }));
+      .then((block) =>
+        this.log.peers.send<Message>(from, { type: 'initial-snapshot-block', offset, block, isAgreed }),
+      );
   }
 
-  onBlock(from: ReplicaId, { offset, block }: Message<'initial-snapshot-block'>): void {
+  onBlock(from: ReplicaId, { offset, block, isAgreed }: Message<'initial-snapshot-block'>): void {
     const { download } = this;
     if (download?.from !== from || download.offset !== offset || download.silentTicks === null) return;
     download.silentTicks = null;
     // The message's memory may be reused.
-    this.state.queue.complete(this.store(download, Buffer.from(block)), (error, isComplete) => {
+    this.state.queue.complete(this.store(download, Buffer.from(block), isAgreed), (error, isComplete) => {
       if (error !== null || isComplete || this.state.queue.isClosed) return this.end(download);
       download.offset += block.length;
       download.silentTicks = 0;
@@ -100,7 +106,7 @@ export class InitialSnapshotTransfer {
   }
 
   /** Returns true after the last block. @throws if the peer has no file that this program can use, or the disk fails */
-  private async store(download: Download, block: Buffer): Promise<boolean> {
+  private async store(download: Download, block: Buffer, isAgreed: boolean): Promise<boolean> {
     const { driver, ports, initial } = this.state;
     const head = headIn(download.verifier.verify(block));
     // The program may no longer read that format, and will not replay the commands of that version (replay-guard.ts).
@@ -108,8 +114,10 @@ export class InitialSnapshotTransfer {
       throw new Error('the snapshot is of an older version');
     download.draft ??= await ports.files.createDraft();
     await download.draft.append(block);
-    if (download.verifier.isComplete) await initial.install(download.draft);
-    return download.verifier.isComplete;
+    if (!download.verifier.isComplete) return false;
+    if (!isAgreed && initial.isAwaited) this.log.state.markAsCopy();
+    await initial.install(download.draft);
+    return true;
   }
 
   private end({ from, draft }: Download): void {
