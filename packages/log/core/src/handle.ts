@@ -108,7 +108,7 @@ export interface LogTrust {
   readonly mayShareLog: boolean;
   /** True if the state comes from a peer's snapshot, and no majority has agreed on it since. */
   readonly isCopy: boolean;
-  /** The last `StateMachine.index` at which a majority has agreed with this state, or 0 if this process never saw that. */
+  /** The last `StateMachine.index` at which a majority has agreed with this replica, or 0 if this process never saw that. */
   readonly agreedIndex: number;
 }
 

@@ -195,7 +195,7 @@ const MESSAGES = {
   ],
   /** Asks for a block of the snapshot of index 0 (initial-snapshot-transfer.ts). Requires the capability `initial-snapshot-transfer`. */
   'initial-snapshot-query': [90, { offset: uint('offset') }],
-  /** The block is empty if the sender has none. `isAgreed`: a majority has agreed with the sender's state after a command. */
+  /** The block is empty if the sender has none. `isAgreed`: a majority has agreed with a state that the sender has built from it. */
   'initial-snapshot-block': [
     91,
     { offset: uint('offset'), block: bin('block', SNAPSHOT_BLOCK_BYTES_MAX), isAgreed: bool('is agreed') },

@@ -2,7 +2,7 @@
  * Brings the snapshot of index 0 to a replica that was not an initial member (initial-snapshot.ts). It then replays the log
  * like the others, and so has the whole log.
  *
- * Rule: its state is a copy (S12), unless a majority has agreed with the sender's state after a command.
+ * Rule: its state is a copy (S12), unless the sender has built its own from that file, and a majority has agreed with it after a command.
  * Why it matters: an initial member may have begun with a wrong state, and the two would outvote the only right one.
  *
  * It asks one peer at a time, for one block at a time. If no peer has the file, the log fetches a regular snapshot instead.
@@ -82,9 +82,10 @@ export class InitialSnapshotTransfer {
   }
 
   onQuery(from: ReplicaId, { offset }: Message<'initial-snapshot-query'>): void {
-    const { initial, ports } = this.state;
+    const { initial, ports, snapshots } = this.state;
     if (initial.isExpected) return;
-    const isAgreed = this.log.trust.agreedIndex > 0;
+    // A later snapshot may be the repair of a state that began wrongly.
+    const isAgreed = snapshots.latest === null && this.log.trust.agreedIndex > 0;
     void withFile(ports.files, INITIAL_SNAPSHOT, (file) => readBlockAt(file, offset))
       .catch(() => NO_BLOCK)
       .then((block) =>

@@ -71,11 +71,11 @@ export class InitialSnapshot {
     driver.requireUnused();
     this.isWanted = true;
     if (!driver.hasOwnStorage) return;
-    // Such a machine gets only slots that are on disk, so it has not been migrated while the log is new. Nor has it if the
-    // earlier starts were of a program without a migration, which saves nothing.
+    // Such a machine gets only slots that are on disk, so it has not been migrated while the log is new. Later, the file is
+    // missing if the earlier programs had no migration. An older directory never had it, so it may be migrated.
     if (!isNew && names.includes(UNMIGRATED_SNAPSHOT)) {
       if (needsRestore) await this.restoreFile(UNMIGRATED_SNAPSHOT);
-    } else if (driver.mayMigrateFirstState) await this.saveUnmigrated();
+    } else if (this.sharesInitialState && driver.mayMigrateFirstState) await this.saveUnmigrated();
   }
 
   /** True while this replica must apply nothing, because it lacks the cluster's initial state. */
