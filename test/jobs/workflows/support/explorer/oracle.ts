@@ -45,6 +45,8 @@ export interface Run {
   /** The steps that have failed, other than compensations, and those after which the handler has made a call that may undo them. */
   readonly failedSteps: Set<string>;
   readonly answeredSteps: Set<string>;
+  /** True from a patch that is false after the loss of a worker, until a step has ended. That worker may have had the old code (rule H18). */
+  mayFollowOldCode: boolean;
 }
 
 export type AttemptEnd = 'succeeded' | 'failed' | 'will be retried';
@@ -141,7 +143,14 @@ export class Oracle {
       failedSteps: new Set<string>(),
       answeredSteps: new Set<string>(),
     };
-    const run: Run = { job, isAbandoned, ...sets, losers: new Map(), races: new Map() };
+    const run: Run = {
+      job,
+      isAbandoned,
+      ...sets,
+      losers: new Map(),
+      races: new Map(),
+      mayFollowOldCode: false,
+    };
     Object.assign(this.of(job), { run, isInterrupted: false });
     return run;
   }
@@ -187,14 +196,15 @@ export class Oracle {
     this.effects += 1;
     if (path.endsWith('.undo')) facts.hasCompensated = true;
     else if (path.endsWith('.audit')) facts.hasAudited = true;
-    else if (wasInterrupted) return;
+    else if (wasInterrupted || run.mayFollowOldCode) return;
     else if (facts.isCanceled || isInLoser(run, path))
       this.report(1, `${path} begins after its cancellation`);
     else this.checkRivals(run, path);
   }
 
-  onAttemptEnded({ job }: Run, path: string, end: AttemptEnd): void {
-    const { retrying, failed } = this.of(job);
+  onAttemptEnded(run: Run, path: string, end: AttemptEnd): void {
+    const { retrying, failed } = this.of(run.job);
+    run.mayFollowOldCode = false;
     if (end === 'will be retried') retrying.add(path);
     else retrying.delete(path);
     if (end === 'succeeded') failed.delete(path);
@@ -240,8 +250,9 @@ export class Oracle {
     this.committed.add(effect);
   }
 
-  onPatched({ job }: Run, path: string, isPatched: boolean): void {
-    const { patches } = this.of(job);
+  onPatched(run: Run, path: string, isPatched: boolean): void {
+    const { patches, wasInterrupted } = this.of(run.job);
+    run.mayFollowOldCode ||= !isPatched && wasInterrupted;
     if (patches.get(path) === !isPatched) this.report(4, `the patch ${path} changes its answer`);
     patches.set(path, isPatched);
   }

@@ -66,6 +66,11 @@ export const DEEP_SCOPES: readonly Scope[] = [
     [around('saga', workflow(fork('sequence', PATCH, STEP)))],
     upTo(3, { intervention: 2, failure: 1, order: 0 }),
   ),
+  scope(
+    'a patch before a step',
+    [fork('sequence', PATCH, STEP)],
+    upTo(3, { intervention: 3, failure: 0, order: 0 }),
+  ),
   scope('nested sagas', [around('saga', SAGA)], upTo(4, { intervention: 1, failure: 3, order: 0 })),
   scope(
     'compensations in a child and its parent',
