@@ -428,6 +428,13 @@ passes('a machine that changes its state only at a commit', {
   state: ({ balances }) => balances,
 });
 
+test('a wrong outcome that a fault gives inside a transaction is no mistake of the machine', async (t) => {
+  const machine = () => new TransactionalLedger(new Map());
+  await t.resolves(
+    simulate({ command: deposit, machine, state: ({ balances }) => balances, seed: 15, seeds: 1 }),
+  );
+});
+
 test('it finds an aroundApply() that never calls run()', async (t) => {
   const machine = () => Object.assign(new Ledger(), { aroundApply() {} });
   t.match(

@@ -12,6 +12,7 @@ import {
   type UpgradeContext,
   type Timer,
 } from '@kvd/machine';
+import { KvdError } from '@kvd/protocol';
 import { safety } from '../checkers/violation.js';
 import type { CheckedMachine, Checks } from './checked-machine.js';
 import { type CommandChecker, type NumberedCommand, TIMER } from './command-checker.js';
@@ -67,8 +68,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
         this.wasAskedForIndex = true;
         return index;
       };
-    if (machine.aroundApply !== undefined)
-      this.aroundApply = (run) => process.guard(() => checked.aroundApply(run));
+    if (machine.aroundApply !== undefined) this.aroundApply = (run) => this.inTransaction(run);
     if (typeof machine.upgrade === 'function')
       this.upgrade = (position) => process.guard(() => this.migrate(position));
     if (typeof machine.hash === 'function' && process.hasHash)
@@ -95,6 +95,19 @@ export class HostedMachine implements Machine<NumberedCommand> {
   set isCorrupt(isCorrupt: boolean) {
     if (isCorrupt) this.process.storage.set(CORRUPT, true);
     else this.process.storage.delete(CORRUPT);
+  }
+
+  /** The log may stop for a reason of its own inside the transaction. That error goes back to it, as it does without one. */
+  private inTransaction(run: () => number): void {
+    const failure = this.call(() => {
+      try {
+        return this.checked.aroundApply(run);
+      } catch (error) {
+        if (error instanceof KvdError) return error;
+        throw error;
+      }
+    });
+    if (failure instanceof KvdError) throw failure;
   }
 
   private migrate(position: UpgradeContext): void {
