@@ -84,6 +84,15 @@ export class MemoryDisk {
     this.process = null;
   }
 
+  /** Copies the directory as it is now. */
+  copy(): MemoryDisk {
+    const copy = new MemoryDisk(this.walLimits);
+    for (const [part, content] of this.stores) copy.stores.set(part, content.clone());
+    for (const [part, text] of this.texts) copy.texts.set(part, text);
+    copy.ackFile = this.ackFile === null ? null : Buffer.from(this.ackFile);
+    return copy;
+  }
+
   /** Replaces the disk with an empty one. */
   wipe(): void {
     this.crash();

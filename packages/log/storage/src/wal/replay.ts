@@ -12,7 +12,13 @@ import type { OrderedStore } from '../database/ordered-store.js';
 import { asStoreError, damaged, isDamage } from '../errors.js';
 import { LogDatabase } from '../log/log-database.js';
 import { loadLog, readHead } from '../log/log-loader.js';
-import { type LogUpdate, lastWriteOf, type StoredLogHead, type WalCheckpoint } from '../log/log-records.js';
+import {
+  type LogUpdate,
+  lastWriteOf,
+  type StoredLogHead,
+  type WalCheckpoint,
+  type WalPosition,
+} from '../log/log-records.js';
 import { readEntriesSync } from './entry-runs.js';
 import { migrateAheadFile } from './ahead-file.js';
 import {
@@ -160,8 +166,38 @@ export function readFrames(
 ): Frame[] | null {
   const salt = knownSalt ?? saltOf(segment, files.readSync(segment, { start: 0, end: FIRST_FRAME_OFFSET }));
   if (salt === null) return null;
-  const bytes = files.readSync(segment, { start: offset, end: Number.POSITIVE_INFINITY });
-  return [...framesIn(bytes, { segment, offset }, salt)];
+  try {
+    const bytes = files.readSync(segment, { start: offset, end: Number.POSITIVE_INFINITY });
+    return [...framesIn(bytes, { segment, offset }, salt)];
+  } catch (error) {
+    const frames = isDamage(error) ? framesBeforeUnreadableBlock(files, { segment, offset }, salt) : null;
+    if (frames === null) throw error;
+    return frames;
+  }
+}
+
+/**
+ * Returns null if the block may have a frame.
+ *
+ * Rule: an unreadable block is no damage if it lies beyond the place of the next frame, and no frame begins there. (L24)
+ * Why safe: a frame begins where the last one ends, or at the next block. So nothing was written further on.
+ * Why it matters: the rest of a recycled segment has not been written since the file was history.
+ */
+function framesBeforeUnreadableBlock(files: WalFiles, start: WalPosition, salt: Uint8Array): Frame[] | null {
+  const { blockBytes } = files.limits;
+  const nextBlock = (offset: number): number => (Math.floor(offset / blockBytes) + 1) * blockBytes;
+  const blocks: Buffer[] = [];
+  try {
+    for (let at = start.offset; blocks.at(-1)?.length !== 0; at = nextBlock(at))
+      blocks.push(files.readSync(start.segment, { start: at, end: nextBlock(at) }));
+  } catch (error) {
+    if (!isDamage(error)) throw error;
+  }
+  const bytes = Buffer.concat(blocks);
+  const frames = [...framesIn(bytes, start, salt)];
+  const end = frames.at(-1)?.end.offset ?? start.offset;
+  const hasNextPlace = start.offset + bytes.length >= nextBlock(end) + blockBytes;
+  return hasNextPlace && !bytes.includes(salt, end - start.offset) ? frames : null;
 }
 
 /** For salvage. If the segment's header is damaged, it takes the salt from the first frame. @throws StoreError */

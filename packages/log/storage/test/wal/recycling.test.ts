@@ -1,4 +1,4 @@
-/** Recycled segments (WAL.md, rules L20 to L23), on a simulated disk that loses power, and on a real one. */
+/** Recycled segments (WAL.md, rules L20 to L24), on a simulated disk that loses power, and on a real one. */
 import { randomBytes } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,13 +8,14 @@ import { CLUSTER_VERSION } from '@kvd/protocol';
 import { test } from 'tap';
 import { seededRandom, testSeeds } from '../../../../../test/support/random.js';
 import { call, entry, persist } from '../../../../store/state/test/helpers.js';
+import { numberKey } from '../../src/bytes/bytes.js';
 import { ALL_KEYS } from '../../src/database/ordered-store.js';
 import type { WalPosition } from '../../src/log/log-records.js';
 import { segmentFileName } from '../../src/wal/disk-wal-files.js';
 import { MemoryWalFiles } from '../../src/wal/memory-wal-files.js';
 import type { OpenSegment } from '../../src/wal/open-segment.js';
 import { salvageFrames } from '../../src/wal/replay.js';
-import { FIRST_FRAME_OFFSET } from '../../src/wal/segment-format.js';
+import { FIRST_FRAME_OFFSET, type Frame, SECTOR_BYTES } from '../../src/wal/segment-format.js';
 import { SpareSegments } from '../../src/wal/spare-segments.js';
 import { WriteAheadLog } from '../../src/wal/write-ahead-log.js';
 import { contents, inAnyOrder, initialMembers, OPTIONS, read, readAll, REQUEST, write } from './helpers.js';
@@ -214,6 +215,31 @@ test('the spares are bounded, and are deleted when the disk is short of space', 
   for (let count = 0; count < 20; count += 1) await append();
   await idle(opened);
   t.same(unlisted(), []);
+});
+
+test('an unreadable sector of a recycled segment costs the vote only if it may have a frame', async (t) => {
+  const disk = new MemoryDisk();
+  const opened = await openMemoryDirectory(disk, OPTIONS);
+  await write(opened, initialMembers(opened, CLUSTER_VERSION));
+  const append = appender(opened, (slot) => `<${slot}>`.repeat(200));
+  const { wal } = opened.log;
+  while (wal.active?.hasOldBytes !== true) await append();
+  const last = await append();
+  const { segment } = wal.active;
+  const frame = salvageFrames(filesOf(opened), segment, FIRST_FRAME_OFFSET).at(-1) as Frame;
+  const { blockBytes } = filesOf(opened).limits;
+  const keptFrom = (Math.floor(frame.end.offset / blockBytes) + 2) * blockBytes;
+  const size = filesOf(opened).sizeOf(segment);
+  t.ok(keptFrom < size, 'old bytes follow');
+  for (let at = frame.offset - (frame.offset % SECTOR_BYTES); at < size; at += SECTOR_BYTES) {
+    const crashed = disk.copy();
+    crashed.wal?.apply([
+      { key: Buffer.concat([numberKey('', segment), numberKey('', at)]), value: Buffer.of() },
+    ]);
+    const reopened = await openMemoryDirectory(crashed, OPTIONS);
+    t.equal(reopened.repairNotices.length, at < keptFrom ? 1 : 0, `at offset ${at}`);
+    if (at >= keptFrom) t.same(contents(await readAll(reopened, last, last)), [`<${last}>`.repeat(200)]);
+  }
 });
 
 test('on a real disk, large and small frames overwrite an old file, and are there after a restart', async (t) => {

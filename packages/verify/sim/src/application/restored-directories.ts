@@ -113,7 +113,7 @@ class RestoredWorld extends LogWorld<RestoredHost> {
   private copy(host: RestoredHost): void {
     host.crash('all');
     this.copies.set(host, {
-      memory: host.disk.copy(),
+      memory: host.disk.memory.copy(),
       history: [...host.history],
       applied: new Map(host.applied),
     });

@@ -70,7 +70,7 @@ export class BitRot {
         const before = stored.get(host);
         const damage = before && this.drawDamage(host.disk.memory, before);
         if (!damage) break;
-        const trial = host.disk.copy();
+        const trial = host.disk.memory.copy();
         damage.apply(trial.wal as MemoryContent);
         const after = this.slotsOf(host, trial) as StoredSlots;
         const slots = after.damaged.filter((slot) => !before.damaged.includes(slot));
@@ -125,7 +125,7 @@ export class BitRot {
     return identity && this.directories.recordOf(identity);
   }
 
-  private slotsOf(host: DiskOwner, memory = host.disk.copy()): StoredSlots | null {
+  private slotsOf(host: DiskOwner, memory = host.disk.memory.copy()): StoredSlots | null {
     const record = this.recordOf(host);
     return record && storedSlotsOf(memory, record.deletedThrough);
   }

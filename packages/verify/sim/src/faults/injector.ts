@@ -199,7 +199,7 @@ export class FaultInjector {
   /** Copies the data directory now, and replaces the directory with that copy after `ageMs`. */
   private rollBack(host: LogHost, ageMs: number, downMs: number): void {
     const { world } = this;
-    const copy = host.disk.copy();
+    const copy = host.disk.memory.copy();
     world.clock.after(ageMs, () => {
       if (!world.budget.tryCharge(host)) return;
       host.recordDiskLoss(UNDETECTABLE);
@@ -239,7 +239,7 @@ export class FaultInjector {
     if (disk === 'old') {
       if (!world.budget.tryCharge(host)) return;
       host.crash('all', ACK_FILE_INTACT);
-      duplicate.disk.memory = host.disk.copy();
+      duplicate.disk.memory = host.disk.memory.copy();
       host.recordDiskLoss(UNDETECTABLE);
       host.disk.wipe();
       this.keepDown(host, 1);

@@ -270,15 +270,6 @@ export class VirtualDisk {
     return record.content.corrupt(record.key, Math.floor(fractionInRecord * 4096));
   }
 
-  /** Copies the directory as it is now. */
-  copy(): MemoryDisk {
-    const copy = new MemoryDisk();
-    for (const [part, content] of this.memory.stores) copy.stores.set(part, content.clone());
-    for (const [part, text] of this.memory.texts) copy.texts.set(part, text);
-    copy.ackFile = this.memory.ackFile === null ? null : Buffer.from(this.memory.ackFile);
-    return copy;
-  }
-
   /** Called when the directory is reformatted. The old directory's ack files can no longer reappear. */
   onFormatted(): void {
     this.ackFileVersions = [];
