@@ -44,12 +44,14 @@ export const LOG_CAPABILITIES = {
   'initial-snapshot-transfer': 13,
   /** The log of `kvd/log` says whether a version began with a migration, so that no replay leaves that out. */
   'recorded-migrations': 13,
+
+  // Release 0.12.0
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;
 
 /** The highest cluster version that this release supports. */
-export const CLUSTER_VERSION: number = 13;
+export const CLUSTER_VERSION: number = 14;
 
 /** The oldest release whose replicas may connect. */
 export const OLDEST_PEER_RELEASE = '0.10.0';

@@ -122,6 +122,8 @@ const CAPABILITIES = {
   // Release 0.11.0
   /** A job's failure can be a clean cancellation, the keys of a job that a handler adds follow from its call, and a signal-with-start loses no signal. */
   'clean-cancellation': 13,
+
+  // Release 0.12.0
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;
