@@ -3,11 +3,11 @@ import type * as library from '@kvd/log-library';
 import { recoverLog, replayLog, restoreLog } from '@kvd/log-library';
 import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
-import { peersOf, until } from '../support/kvd-process.js';
+import { peersOf } from '../support/kvd-process.js';
 import { PREVIOUS_RELEASE, releasedLogLibrary } from '../support/released.js';
 import { ClientLogs, PATIENT, Recorder } from './support/client-logs.js';
 
-test('while a member runs the previous release, only the commands of connectLog() are refused', async (t) => {
+test('while a member runs the previous release, connectLog() submits, queries and reads entries', async (t) => {
   const logs = new ClientLogs(t);
   const old: typeof library = await import(releasedLogLibrary(PREVIOUS_RELEASE));
   const peers = peersOf(await freePorts(3));
@@ -21,28 +21,9 @@ test('while a member runs the previous release, only the commands of connectLog(
   t.teardown(() => third.close());
   for (const log of [first, second, third]) await log.read(() => undefined, PATIENT);
   const client = await logs.connect(first);
-  await t.rejects(client.submit('a'), {
-    code: 'KVD_LEVEL_TOO_LOW',
-    outcome: 'not-done',
-    message: /replica 3/,
-  });
-  const headers = { 'Kvd-Timeout-Ms': '60000' };
-  const response = await fetch(`http://${first.address}/v1/log/commands`, {
-    method: 'POST',
-    body: '"b"',
-    headers,
-  });
-  t.strictSame(await response.json(), { result: 1 });
+  t.equal(await client.submit('a'), 1);
   t.equal(await client.query('count'), 1);
-  t.match(await client.entries({ from: 1 }).next(), { value: { command: 'b' } });
-  await third.close();
-  const isAbsent = async (log: library.Log) => (await log.status()).members[2]?.connected === false;
-  await until(async () => (await isAbsent(first)) && isAbsent(second), 'the end of the old member');
-  await client.query('count');
-  await t.rejects(client.submit('c', { timeoutMs: 2_000 }), { code: 'KVD_UNAVAILABLE', outcome: 'not-done' });
-  const waiting = client.submit('d');
-  await first.removeMember(3, PATIENT);
-  t.equal(await waiting, 2, 'a command waits for a member that may be in the middle of its upgrade');
+  t.match(await client.entries({ from: 1 }).next(), { value: { command: 'a' } });
 });
 
 const NEW_CLUSTERS: Record<string, { make: (data: string) => Promise<string>; commands: string[] }> = {

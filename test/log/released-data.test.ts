@@ -1,4 +1,4 @@
-/** `kvd/log` opens the directories and backups of every release, and refuses the replicas of those before 0.10.0. */
+/** `kvd/log` opens the directories and backups of every release, and refuses the replicas of those before 0.11.0. */
 import type * as library from '@kvd/log-library';
 import { recoverLog, restoreLog } from '@kvd/log-library';
 import { freePorts } from '@kvd/processes';
@@ -13,7 +13,7 @@ const SNAPSHOT_SLOTS = 20;
 
 const libraryOf = (release: Release): Promise<typeof library> => import(releasedLogLibrary(release));
 
-for (const release of ['0.7.0', '0.8.0', '0.9.0', '0.10.0'] as const)
+for (const release of ['0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0'] as const)
   test(`a killed cluster of ${release} continues with a quorum of its replicas`, async (t) => {
     const logs = new Counters(t);
     const addresses = [await freeAddress(), await freeAddress(), await freeAddress()];
@@ -25,7 +25,7 @@ for (const release of ['0.7.0', '0.8.0', '0.9.0', '0.10.0'] as const)
     t.equal(await (await logs.open('3')).submit(1, PATIENT), COMMANDS + 2);
   });
 
-for (const release of ['0.8.0', '0.9.0', '0.10.0'] as const)
+for (const release of ['0.8.0', '0.9.0', '0.10.0', '0.11.0'] as const)
   test(`a backup of ${release} is restored`, async (t) => {
     const logs = new Counters(t);
     const { openLog } = await libraryOf(release);
@@ -49,7 +49,7 @@ test('a directory of 0.9.0, whose log could have no gaps, is recovered', async (
   t.equal(await (await logs.open('old')).submit(1, PATIENT), 41);
 });
 
-test('a replica of 0.10.0 is accepted, and one of 0.9.0 is refused', async (t) => {
+test('a replica of 0.11.0 is accepted, and one of 0.10.0 is refused', async (t) => {
   const logs = new Counters(t);
   const peers = peersOf(await freePorts(3));
   const openOld = async (release: Release, id: number) => {
@@ -66,19 +66,19 @@ test('a replica of 0.10.0 is accepted, and one of 0.9.0 is refused', async (t) =
   };
   const [current, previous, third] = await Promise.all([
     logs.open('1', { id: 1, peers }),
-    openOld('0.10.0', 2),
-    openOld('0.10.0', 3),
+    openOld('0.11.0', 2),
+    openOld('0.11.0', 3),
   ]);
   t.equal(await current.submit(1, PATIENT), 1);
   t.equal(await previous.submit(1, PATIENT), 2);
   await third.close();
 
   const other = peersOf(await freePorts(2));
-  const { openLog } = await libraryOf('0.9.0');
+  const { openLog } = await libraryOf('0.10.0');
   const tooOld = await openLog({
     id: 2,
     peers: other,
-    data: logs.path('0.9.0'),
+    data: logs.path('0.10.0'),
     machine: new Counter(),
     log: () => undefined,
   });
@@ -86,7 +86,7 @@ test('a replica of 0.10.0 is accepted, and one of 0.9.0 is refused', async (t) =
   const refusing = await logs.open('refusing', { id: 1, peers: other });
   await logs.untilLogged(
     'refusing',
-    /peer-refused.*replica 2 runs a release before 0\.10\.0: upgrade through/,
+    /peer-refused.*replica 2 runs a release before 0\.11\.0: upgrade through/,
   );
   await t.rejects(refusing.submit(1, { timeoutMs: 300 }));
   await Promise.all([tooOld.close(), previous.close()]);

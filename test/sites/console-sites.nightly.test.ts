@@ -134,7 +134,7 @@ t.test('the console shows sites', { skip: NO_BROWSER }, async (t) => {
     });
     t.teardown(() => cluster.close());
     const page = await openConsole(browser, portOf(cluster.address(1)), '#/cluster');
-    await page.getByRole('region', { name: 'Site berlin' }).getByText('held at cluster version 12').waitFor();
+    await page.getByRole('region', { name: 'Site berlin' }).getByText('held at cluster version 13').waitFor();
     const old = page.getByRole('region', { name: 'No site' }).getByRole('article', { name: 'Replica 2' });
     await old.getByText(/^uptime/).waitFor();
     t.notMatch(await old.innerText(), /upgrade|site/);

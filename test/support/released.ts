@@ -36,6 +36,7 @@ export const RELEASES = {
   '0.8.0': '0c508014',
   '0.9.0': '0cb51422',
   '0.10.0': 'aef317ff',
+  '0.11.0': '580092a0',
 } as const;
 
 export type Release = keyof typeof RELEASES;

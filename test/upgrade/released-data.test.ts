@@ -22,6 +22,7 @@ const CLUSTER_VERSIONS: Readonly<Record<Release, number>> = {
   '0.8.0': 10,
   '0.9.0': 11,
   '0.10.0': 12,
+  '0.11.0': 13,
 };
 const HOUR_MS = 3_600_000;
 const LARGE_VALUE = 'x'.repeat(20_000);

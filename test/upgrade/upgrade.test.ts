@@ -9,7 +9,7 @@ import { assertNothingLost, Writers } from '../support/writers.js';
 
 const HOLD = ['--hold-upgrade'];
 const TOO_OLD =
-  /runs a release before 0\.10\.0: upgrade through 0\.10\.0, or stop all replicas and upgrade them together/;
+  /runs a release before 0\.11\.0: upgrade through 0\.11\.0, or stop all replicas and upgrade them together/;
 
 /** Starts three replicas of a release. A replica's next start runs the program that `programs` then has for it. */
 async function clusterOf(t: Test, release: Release) {
@@ -34,16 +34,16 @@ async function putWith(release: Release, cluster: TestCluster, key: string, valu
   await kv.close();
 }
 
-test('0.10.0 and current replicas serve together, and the version rises when all are upgraded', async (t) => {
-  const { cluster, programs } = await clusterOf(t, '0.10.0');
-  await untilVersion(cluster, 12);
+test('0.11.0 and current replicas serve together, and the version rises when all are upgraded', async (t) => {
+  const { cluster, programs } = await clusterOf(t, '0.11.0');
+  await untilVersion(cluster, 13);
   const writers = new Writers(cluster, 4, 5);
   for (const id of cluster.ids) {
-    t.equal((await cluster.status(id))?.level, 12);
+    t.equal((await cluster.status(id))?.level, 13);
     await cluster.stop(id);
     programs.set(id, kvdBin);
     await cluster.restart(id);
-    await putWith('0.10.0', cluster, 'upgraded', `${id}`);
+    await putWith('0.11.0', cluster, 'upgraded', `${id}`);
     t.match(await cluster.waitSameState(), /^[0-9a-f]{16}$/, 'old and new replicas have the same state');
   }
   await untilVersion(cluster, CLUSTER_VERSION);
@@ -61,7 +61,7 @@ test('0.10.0 and current replicas serve together, and the version rises when all
   t.match(await cluster.waitSameState(), /^[0-9a-f]{16}$/, 'the older program left the directory as it was');
 });
 
-test('a 0.10.0 replica cannot join a cluster with a newer cluster version', async (t) => {
+test('a 0.11.0 replica cannot join a cluster with a newer cluster version', async (t) => {
   let program = kvdBin;
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());
@@ -70,16 +70,16 @@ test('a 0.10.0 replica cannot join a cluster with a newer cluster version', asyn
     { level: CLUSTER_VERSION },
     'a new cluster has the newest version at once',
   );
-  program = releasedProgram('0.10.0').kvd;
+  program = releasedProgram('0.11.0').kvd;
   const id = await cluster.join();
-  await cluster.waitLogged(id, /is too old: it supports cluster version 12, but the cluster is at version/);
+  await cluster.waitLogged(id, /is too old: it supports cluster version 13, but the cluster is at version/);
   t.match(await cluster.status(id), { appliedThrough: 0 }, 'it learns nothing');
 });
 
-test('replicas of 0.9.0 are refused, and a quorum of this release raises the version without them', async (t) => {
-  const { cluster, programs } = await clusterOf(t, '0.9.0');
-  await untilVersion(cluster, 11);
-  await putWith('0.9.0', cluster, 'before', 'kept');
+test('replicas of 0.10.0 are refused, and a quorum of this release raises the version without them', async (t) => {
+  const { cluster, programs } = await clusterOf(t, '0.10.0');
+  await untilVersion(cluster, 12);
+  await putWith('0.10.0', cluster, 'before', 'kept');
   await cluster.waitSameState();
 
   await cluster.stop(1);
@@ -92,7 +92,7 @@ test('replicas of 0.9.0 are refused, and a quorum of this release raises the ver
   );
   const alone = `http://${cluster.address(1)}/v1/kv/before`;
   t.equal(await (await fetch(`${alone}?consistency=stale`)).text(), 'kept', 'a lone replica can be read');
-  t.match(await cluster.status(1), { level: 11 });
+  t.match(await cluster.status(1), { level: 12 });
 
   await cluster.stop(2);
   programs.set(2, kvdBin);
@@ -108,15 +108,15 @@ test('replicas of 0.9.0 are refused, and a quorum of this release raises the ver
   t.equal((await kv.get('before'))?.text(), 'kept');
 });
 
-test('beside 0.10.0 replicas that hold an earlier upgrade, a replica takes no writes until it leads', async (t) => {
-  const { cluster, programs } = await clusterOf(t, '0.9.0');
-  await untilVersion(cluster, 11);
+test('beside 0.11.0 replicas that hold an earlier upgrade, a replica takes no writes until it leads', async (t) => {
+  const { cluster, programs } = await clusterOf(t, '0.10.0');
+  await untilVersion(cluster, 12);
   await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
-  for (const id of [2, 3]) programs.set(id, releasedProgram('0.10.0').kvd);
+  for (const id of [2, 3]) programs.set(id, releasedProgram('0.11.0').kvd);
   await Promise.all([2, 3].map((id) => cluster.restart(id, HOLD)));
   programs.set(1, kvdBin);
   await cluster.start(1, HOLD);
-  const reason = /the cluster version has yet to rise from 11 to 12; .* move the leadership/;
+  const reason = /the cluster version has yet to rise from 12 to 13; .* move the leadership/;
   await cluster.waitFor(
     'the reason',
     async () => reason.test(JSON.stringify(await cluster.status(1))) || undefined,
@@ -142,7 +142,7 @@ test('a client of 0.4.0 is refused, and so is a replica of 0.4.0 by the current 
   t.teardown(() => current.close());
   await t.rejects(putWith('0.4.0', current, 'a', '1'), {
     code: 'KVD_PROTOCOL_VERSION',
-    message: /this client is too old: upgrade it to release 0\.10\.0 or later/,
+    message: /this client is too old: upgrade it to release 0\.11\.0 or later/,
   });
   const old = await startCluster({ replicas: 1, programOf: () => releasedProgram('0.4.0').kvd });
   t.teardown(() => old.close());

@@ -54,10 +54,10 @@ export type Capability = keyof typeof LOG_CAPABILITIES;
 export const CLUSTER_VERSION: number = 14;
 
 /** The oldest release whose replicas may connect. */
-export const OLDEST_PEER_RELEASE = '0.10.0';
+export const OLDEST_PEER_RELEASE = '0.11.0';
 
 /** The cluster version of OLDEST_PEER_RELEASE. A cluster that is below it raises it before it serves requests. */
-export const CLUSTER_VERSION_MIN = 12;
+export const CLUSTER_VERSION_MIN = 13;
 
 export function isBelowMinimum(clusterVersion: number): boolean {
   return clusterVersion < CLUSTER_VERSION_MIN;

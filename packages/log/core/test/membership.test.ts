@@ -815,26 +815,26 @@ test('S5: a replica periodically reports its write number to all peers, but only
 });
 
 test('the cluster version is raised once every configured member supports it', (t) => {
-  const stage = new Stage(configurationOf([1, 2, 3]), 'auto', 13);
+  const stage = new Stage(configurationOf([1, 2, 3]), 'auto', 14);
   const reconnects = (id: ReplicaId, level: number): void => {
     stage.neighbours.onDisconnected(identity(id));
     stage.connects(identity(id), level);
   };
   stage.run(LONG);
-  reconnects(2, 13);
+  reconnects(2, 14);
   stage.run(LONG);
   t.same(stage.proposed, [], 'replica 3 is of an older version');
   stage.neighbours.onDisconnected(identity(3));
   stage.run(LONG);
   t.same(stage.proposed, [], 'replica 3 is away, and may come back as it was');
-  stage.connects(identity(3), 14);
+  stage.connects(identity(3), 15);
   stage.run(REPORT_TICKS);
-  t.match(stage.proposed, [{ level: 13, replaces: 1, members: stage.latest.configuration.members }]);
+  t.match(stage.proposed, [{ level: 14, replaces: 1, members: stage.latest.configuration.members }]);
   t.end();
 });
 
 test('the minimum cluster version waits for no member, and comes before a requested change', (t) => {
-  const stage = new Stage({ ...configurationOf([1, 2, 3]), level: 4 }, 'auto', 13);
+  const stage = new Stage({ ...configurationOf([1, 2, 3]), level: 4 }, 'auto', 14);
   stage.neighbours.onDisconnected(identity(3));
   stage.ask({ type: 'remove', replicaId: 3 });
   stage.run(LONG);

@@ -589,20 +589,20 @@ test('closing a mesh flushes queued messages, and nothing is sent afterwards', a
 });
 
 test('peers exchange their supported cluster versions', async (t) => {
-  const a = await startNode(t, 1, { supportedVersion: 14 });
-  const b = await startNode(t, 2, { supportedVersion: 12 });
+  const a = await startNode(t, 1, { supportedVersion: 15 });
+  const b = await startNode(t, 2, { supportedVersion: 13 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('both send', () => stats(a).connected && stats(b).connected);
-  t.same([a.told.levels, b.told.levels], [[12], [14]]);
+  t.same([a.told.levels, b.told.levels], [[13], [15]]);
 });
 
 test('a replica below the minimum version is refused, with the whole remedy', async (t) => {
   const a = await startNode(t, 1);
-  const b = await startNode(t, 2, { supportedVersion: 11 });
+  const b = await startNode(t, 2, { supportedVersion: 12 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('it is refused', () => b.log.named('peer-refused-us').length > 0);
   t.match(b.log.named('peer-refused-us')[0]?.fields, {
-    reason: /^replica 2 runs a release before 0\.10\.0: upgrade through 0\.10\.0, or .* together$/,
+    reason: /^replica 2 runs a release before 0\.11\.0: upgrade through 0\.11\.0, or .* together$/,
   });
   t.same(a.told.levels, []);
 });
@@ -616,14 +616,14 @@ test('a replica learns which of its peers hold the upgrade', async (t) => {
 });
 
 test('both ends reject a replica that does not support the cluster version', async (t) => {
-  const a = await startNode(t, 1, { supportedVersion: 13 });
-  const b = await startNode(t, 2, { supportedVersion: 12 });
+  const a = await startNode(t, 1, { supportedVersion: 14 });
+  const b = await startNode(t, 2, { supportedVersion: 13 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('both send', () => stats(a).connected && stats(b).connected);
-  a.mesh.setCluster(incarnation('c'), 13);
+  a.mesh.setCluster(incarnation('c'), 14);
   await until('they part', () => !stats(a).connected && !stats(b).connected);
   t.match(a.log.named('peer-refused')[0]?.fields, {
-    reason: /replica 2 is too old: it supports cluster version 12, but the cluster is at version 13/,
+    reason: /replica 2 is too old: it supports cluster version 13, but the cluster is at version 14/,
   });
   t.match(b.log.named('peer-refused-us')[0]?.fields, { reason: /replica 2 is too old/ });
 });
