@@ -11,19 +11,8 @@ import {
 import { TestAuthority } from '../security/support/certificates.js';
 import { jsonLines, kvctlBin, runProgram } from '../support/cluster.js';
 import { call } from './support/admin.js';
-import { ClientLogs } from './support/client-logs.js';
+import { ClientLogs, post } from './support/client-logs.js';
 import { rawClient } from './support/raw-client.js';
-
-type Log = Awaited<ReturnType<ClientLogs['openOne']>>;
-
-async function post(log: Log, path: string, body?: string | Uint8Array<ArrayBuffer>, headers = {}) {
-  const response = await fetch(`http://${log.address}/v1/log/${path}`, {
-    method: 'POST',
-    body: body ?? null,
-    headers,
-  });
-  return { status: response.status, ...((await response.json()) as object) };
-}
 
 test('commands, queries and entries work over HTTP at a follower', async (t) => {
   const logs = new ClientLogs(t);
@@ -158,7 +147,7 @@ test("a client's certificate gives it its name, and none of a replica's rights",
 
 test('bytes that are no command never enter the log, and a malformed frame closes only its connection', async (t) => {
   const logs = new ClientLogs(t);
-  const log = await logs.openOne({ clients: { check: () => undefined } });
+  const log = await logs.openOne({ clients: { check: () => true } });
   const client = await logs.connect(log);
   const { ws, request } = await rawClient(log);
   const key = 'a'.repeat(32);
@@ -208,7 +197,7 @@ test('a result has a JSON form for every value that a command may hold', async (
     nan: Number.NaN,
   };
   const queries = { value: () => value, buffer: () => Buffer.from('hi') };
-  const log = await new ClientLogs(t).openOne({ clients: { check: () => undefined, queries } });
+  const log = await new ClientLogs(t).openOne({ clients: { check: () => true, queries } });
   const result = {
     list: ['aGk=', { bytes: 'AQI=' }, null],
     at: '1970-01-01T00:00:00.005Z',
@@ -223,7 +212,7 @@ test('a result has a JSON form for every value that a command may hold', async (
 test('a connection that holds too much is refused at once, and others are still served', async (t) => {
   const logs = new ClientLogs(t);
   const never = new Promise(() => undefined);
-  const log = await logs.openOne({ clients: { check: () => undefined, queries: { never: () => never } } });
+  const log = await logs.openOne({ clients: { check: () => true, queries: { never: () => never } } });
   const args = Buffer.from(`"${'x'.repeat(1_000_000)}"`);
   for (let connections = 0; connections < 7; connections += 1) {
     const { ws, request } = await rawClient(log);

@@ -47,7 +47,7 @@ test('a client gets the values, results and errors of log.submit()', async (t) =
   await t.rejects(client.submit({ resultBytes: 2 ** 21 }), { code: 'KVD_RESULT_LOST' });
 
   for (const name of ['other', 'constructor']) await t.rejects(client.query(name), { code: 'KVD_NOT_FOUND' });
-  await t.rejects(client.query('fails'), { code: 'KVD_BAD_REQUEST', message: 'a broken query' });
+  await t.rejects(client.query('fails'), { code: 'KVD_BAD_REQUEST', message: /queries.fails has thrown/ });
   await t.rejects(client.query('map'), { code: 'KVD_BAD_REQUEST', message: /Map/ });
 
   const first = await client.submit('once', { id: 'é' });
@@ -184,7 +184,7 @@ test('a wrong option or a wrong port is refused with the remedy', async (t) => {
   const logs = new ClientLogs(t);
   const plain = await logs.openOne({ clients: undefined });
   await t.rejects(logs.connect(plain), { code: 'KVD_NOT_FOUND', message: /the option clients/ });
-  const log = await logs.openOne({ clients: { check: () => undefined } }, '2');
+  const log = await logs.openOne({ clients: { check: () => true } }, '2');
   await t.rejects(connect({ endpoints: log.address ?? '' }), { code: 'KVD_WRONG_CLUSTER' });
   await t.rejects(connectLog({ endpoints: 'a:1', token: 'x' } as never), { message: /no option 'token'/ });
   await t.rejects(
@@ -196,12 +196,12 @@ test('a wrong option or a wrong port is refused with the remedy', async (t) => {
     true,
     {},
     { check: async () => undefined },
-    { check() {}, queries: { a: 1 } },
-    { check() {}, query: {} },
+    { check: () => true, queries: { a: 1 } },
+    { check: () => true, query: {} },
   ])
     await t.rejects(logs.openOne({ clients } as object, '3'), {
       code: 'KVD_BAD_REQUEST',
       message: /clients/,
     });
-  await t.rejects(logs.open('4', { clients: { check() {} } }), { message: /clients needs a port/ });
+  await t.rejects(logs.open('4', { clients: { check: () => true } }), { message: /clients needs a port/ });
 });

@@ -109,3 +109,17 @@ export class ClientLogs extends Counters {
 export async function metricOf(log: Log, name: string): Promise<number> {
   return Number(new RegExp(`^${name}\\{[^}]*\\} (\\S+)$`, 'm').exec(await log.metrics())?.[1]);
 }
+
+export async function post(
+  log: Pick<Log, 'address'>,
+  path: string,
+  body?: string | Uint8Array<ArrayBuffer>,
+  headers = {},
+) {
+  const response = await fetch(`http://${log.address}/v1/log/${path}`, {
+    method: 'POST',
+    body: body ?? null,
+    headers,
+  });
+  return { status: response.status, ...((await response.json()) as object) };
+}

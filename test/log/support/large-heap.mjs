@@ -8,7 +8,7 @@ const heap = new Map();
 for (let n = 0; n < 2_000_000; n++) heap.set(`account-${n}`, { cents: n, name: `n${n}` });
 
 const machine = { apply: () => heap.size, snapshot: () => [], restore: () => undefined };
-const log = await openLog({ ...JSON.parse(process.argv[2]), machine, clients: { check() {} } });
+const log = await openLog({ ...JSON.parse(process.argv[2]), machine, clients: { check: () => true } });
 const profiler = new GCProfiler();
 /** Linux counts write(), pwrite() and writev(), to files and sockets alike. */
 const writeCalls = () =>

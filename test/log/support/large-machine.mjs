@@ -45,5 +45,5 @@ await openLog({
   ...JSON.parse(process.argv[2]),
   machine,
   alpha: 8,
-  clients: { check() {}, queries: { report } },
+  clients: { check: () => true, queries: { report } },
 });

@@ -424,6 +424,13 @@ export type LogEvent =
    */
   | 'log-client-cut'
   /**
+   * A query or a guard in the option `clients` of `kvd/log` has thrown something other than a `Rejection` or a `KvdError`. Only that call has failed, and
+   * its caller was not shown the exception. `callback` names the function.
+   * @levels error
+   * @fields callback, caller, reason, suppressed
+   */
+  | 'client-callback-failed'
+  /**
    * After a membership change, the layout of sites is risky. For example, the cluster would not survive the loss of one
    * site. See docs/guide/SIZING.md, "Multiple sites".
    * @levels warn

@@ -32,6 +32,7 @@ import { CLOSE, LivenessCheck, peerCertificateOf, serverOptions, WebSocketServer
 import { LogLimiter } from '@kvd/transport';
 import { pathOf } from '../admin/request.js';
 import { ConnectionQuota } from './admission.js';
+import { CallbackFailures } from './callback-failures.js';
 import { ClientConnection, type ConnectionHost } from './client-connection.js';
 import { type Client, ClientService, errorForClient } from './client-service.js';
 import { errorToHttp, respondToClient } from './http-routes.js';
@@ -74,7 +75,12 @@ export class ClientPort implements ConnectionHost {
 
   constructor(options: ClientPortOptions) {
     this.#options = options;
-    this.service = new ClientService(options.clients, options.replica, options.onGarbage);
+    this.service = new ClientService(
+      options.clients,
+      options.replica,
+      options.onGarbage,
+      new CallbackFailures(options.trace),
+    );
   }
 
   /** @throws KvdError, for the caller to send */

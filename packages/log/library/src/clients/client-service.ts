@@ -1,9 +1,10 @@
 /** What WebSocket and HTTP clients share: the application's `check`, `queries` and `entries`, and the limits. */
 import { isPromise } from 'node:util/types';
-import { type UncertainLogEntry, type MachineReplica, Rejection } from '@kvd/machine';
-import { KvdError, withCause } from '@kvd/protocol';
+import type { UncertainLogEntry, MachineReplica } from '@kvd/machine';
+import { KvdError } from '@kvd/protocol';
 import { refusalOf } from '@kvd/protocol/machine';
 import { Admission, type ConnectionQuota } from './admission.js';
+import type { CallbackFailures } from './callback-failures.js';
 import { ClientMetrics } from './client-metrics.js';
 import { type CursorOptions, EntryCursor } from './entry-cursor.js';
 import type { Caller, ClientsOptions } from './options.js';
@@ -29,18 +30,21 @@ export class ClientService {
   readonly #queries: ReadonlyMap<string, (args: unknown, caller: Caller) => unknown>;
   readonly #replica: () => MachineReplica | null;
   readonly #onGarbage: (bytes: number) => void;
+  readonly #failures: CallbackFailures;
 
   /** `replica` returns null while the replica is starting or stopping. */
   constructor(
     options: ClientsOptions,
     replica: () => MachineReplica | null,
     onGarbage: (bytes: number) => void,
+    failures: CallbackFailures,
   ) {
     const { queries = {} } = options;
     this.#options = options;
     this.#queries = new Map(Object.entries(queries).map(([name, query]) => [name, query.bind(queries)]));
     this.#replica = replica;
     this.#onGarbage = onGarbage;
+    this.#failures = failures;
   }
 
   /** @throws KvdError KVD_UNAVAILABLE */
@@ -63,17 +67,13 @@ export class ClientService {
     this.#replica()?.log.handle.loop.drainAtEndOfTurn();
   }
 
-  /** @throws whatever the application's check throws */
+  /** @throws KvdError KVD_BAD_REQUEST, or whatever the application's check throws */
   check(command: unknown, caller: Caller): void {
-    const result: unknown = this.#options.check(command, caller);
-    if (result === false)
-      throw new KvdError('KVD_BAD_REQUEST', "the replica's check has refused the command");
-    if (!isPromise(result)) return;
-    // An unhandled rejection would end the process.
-    result.catch(() => undefined);
+    const answer: unknown = this.#options.check(command, caller);
+    if (answer === true) return;
     throw new KvdError(
       'KVD_BAD_REQUEST',
-      "the replica's clients.check must be synchronous, but has returned a promise",
+      `the replica's check has refused the command${mistakeIn(answer, 'clients.check')}`,
     );
   }
 
@@ -89,13 +89,13 @@ export class ClientService {
     const query = this.#queries.get(name);
     if (query === undefined) {
       const names = [...this.#queries.keys()].join(', ') || 'none';
-      return failed(
-        new KvdError(
-          'KVD_NOT_FOUND',
-          `there is no query named ${JSON.stringify(name)}; valid names: ${names}`,
-        ),
-      );
+      const message = `there is no query named ${JSON.stringify(name)}; valid names: ${names}`;
+      return { type: 'failed', error: new KvdError('KVD_NOT_FOUND', message) };
     }
+    const failed = (thrown: unknown): QueryOutcome<T> => ({
+      type: 'failed',
+      error: this.#failures.errorFor(thrown, `clients.queries.${name}`, caller),
+    });
     return this.replica.read(
       ({ index }) => {
         beforeRun();
@@ -134,23 +134,28 @@ export class ClientService {
   #checkMayRead(caller: Caller): void {
     let answer: unknown;
     try {
-      answer = this.#options.entries?.(caller);
+      answer = this.#options.entries === undefined ? false : this.#options.entries(caller);
     } catch (error) {
-      throw new KvdError('KVD_FORBIDDEN', refusalOf(error).message);
+      throw new KvdError('KVD_FORBIDDEN', this.#failures.errorFor(error, 'clients.entries', caller).message);
     }
-    if (isPromise(answer)) answer.catch(() => undefined);
     if (answer !== true)
       throw new KvdError(
         'KVD_FORBIDDEN',
-        "the replica's option clients.entries does not allow this caller to read the commands",
+        `the replica's option clients.entries does not allow this caller to read the commands${mistakeIn(answer, 'it')}`,
       );
   }
 }
 
-function failed(error: unknown): QueryOutcome<never> {
-  const { code, message } = refusalOf(error);
-  if (!(error instanceof Rejection)) return { type: 'failed', error: new KvdError(code, message) };
-  return { type: 'failed', error: withCause(new KvdError('KVD_REJECTED', message), error) };
+/** What a refusal adds for the developer of a guard that has returned neither true nor false. It shows no value, which may be stored data. */
+function mistakeIn(answer: unknown, guard: string): string {
+  if (answer === false) return '';
+  if (!isPromise(answer)) {
+    const kind = answer === undefined || answer === null ? answer : `a value of type ${typeof answer}`;
+    return `: ${guard} has returned ${kind}, and only true admits`;
+  }
+  // An unhandled rejection would end the process.
+  answer.catch(() => undefined);
+  return `: ${guard} must be synchronous, but has returned a promise`;
 }
 
 /** The error as a client gets it. For a client, a log that has closed is one replica that is down. */

@@ -10,9 +10,12 @@ import {
   errorJsonResponse,
   type HttpResponse,
 } from '@kvd/host';
-import type { UncertainLogEntry } from '@kvd/machine';
+import type { MachineReplica, UncertainLogEntry } from '@kvd/machine';
 import { KvdError, messageOf, VALUE_BYTES_MAX, writeErrorCodeOf } from '@kvd/protocol';
 import {
+  decodeOutcome,
+  encodeValue,
+  errorOf,
   parseJsonValue,
   prepareValue,
   refusalOf,
@@ -112,18 +115,39 @@ async function submit(
   service.metrics.calls.submit += 1;
   // The check sees only what submit() accepts, and cannot change what is submitted.
   prepareValue(command);
+  let refusal: KvdError | null = null;
   try {
     service.check(JSON.parse(text), client.caller);
   } catch (error) {
     const { code, message } = refusalOf(error);
-    throw new KvdError(code, message);
+    refusal = new KvdError(code, message);
   }
   try {
-    const result = await replica.submit(command, { timeoutMs, ...(id !== undefined && { id }) });
+    const result = await (refusal === null
+      ? replica.submit(command, { timeoutMs, ...(id !== undefined && { id }) })
+      : firstResultOf(replica, command, id, timeoutMs, refusal));
     return `{"result":${valueToJson(result)}}\n`;
   } catch (error) {
     throw id === undefined ? error : withIdCaveat(errorForClient(error));
   }
+}
+
+/** Rule C8: a command that was applied with its id gets its first result, although the check refuses it now. @throws KvdError */
+async function firstResultOf(
+  replica: MachineReplica,
+  command: unknown,
+  id: string | undefined,
+  timeoutMs: number,
+  refusal: KvdError,
+): Promise<unknown> {
+  if (id === undefined) throw refusal;
+  const bytes = encodeValue(command);
+  const stored = await replica.read(() => replica.state?.metadata.ids.outcomeOf({ id, bytes }), {
+    timeoutMs,
+  });
+  const outcome = stored ? decodeOutcome(stored) : null;
+  if (outcome?.type === 'returned') return outcome.value;
+  throw outcome?.type === 'failed' ? errorOf(outcome) : refusal;
 }
 
 async function query(

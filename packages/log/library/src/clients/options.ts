@@ -11,16 +11,18 @@ export interface Caller {
 /** What a replica offers to `connectLog()`, to HTTP and to `kvctl log`. Give every replica the same. */
 export interface ClientsOptions {
   /**
-   * Validates a command before it is submitted. It must be synchronous, and refuses by throwing: the client then gets
-   * KVD_BAD_REQUEST with the message, or the code of a KvdError. Returning false also refuses. Any other value is ignored.
+   * Validates a command before it is submitted. It must be synchronous, and admits only by returning true. Otherwise the client gets
+   * KVD_BAD_REQUEST. To say why, throw: the client then gets the message, and the code of a KvdError. A command that was already
+   * applied with its id gets its first result, whatever the check says now.
    *
    * A command that makes `apply()` throw stops every replica, so refuse all that `apply()` cannot handle. Leave rules that depend
    * on the state to `apply()`. It gets a copy of the command, and may see one again after a failover.
    */
-  check(command: unknown, caller: Caller): void;
+  check(command: unknown, caller: Caller): boolean;
   /**
    * The reads that clients may run, by name. Each runs as in `log.read()`, and returns a value that a command could hold. One that
-   * throws fails only its call. `args` comes from the client, unchecked. Default: none.
+   * throws fails only its call. The caller sees only a Rejection or a KvdError, and the replica logs any other exception.
+   * `args` comes from the client, unchecked. Default: none.
    */
   readonly queries?:
     | Readonly<Record<string, { query(args: unknown, caller: Caller): unknown }['query']>>
@@ -35,14 +37,14 @@ const NAMES = ['check', 'queries', 'entries'];
 export function checkClientsOptions(clients: ClientsOptions | undefined): void {
   if (clients === undefined) return;
   if (typeof clients !== 'object' || clients === null)
-    throw badUsage('clients must be an object, such as { check(command) { … } }');
+    throw badUsage('clients must be an object, such as { check: (command) => … }');
   const unknown = Object.keys(clients).find((name) => !NAMES.includes(name));
   if (unknown !== undefined)
     throw badUsage(`clients has no option '${unknown}'; valid options: ${NAMES.join(', ')}`);
   const { check, queries = {}, entries } = clients as Partial<Record<keyof ClientsOptions, unknown>>;
   if (typeof check !== 'function')
     throw badUsage(
-      'clients.check is required: a function that throws for a command that apply() cannot handle',
+      'clients.check is required: a function that returns true for a command that apply() can handle',
     );
   if (isAsyncFunction(check)) throw badUsage('clients.check must be synchronous');
   if (entries !== undefined && (typeof entries !== 'function' || isAsyncFunction(entries)))

@@ -26,7 +26,7 @@ import {
   type ClientSessions,
 } from '../deduplication/client-sessions.js';
 import type { MachineState } from '../state/machine-state.js';
-import { type Entry, entryCodec, type Message } from '../wire.js';
+import { type EncodedCommand, type Entry, entryCodec, type Message } from '../wire.js';
 
 /** How long a request may wait for this replica's state, for a peer's result or for its client to read. */
 const ANSWER_MS = 10_000;
@@ -62,6 +62,12 @@ export interface RemoteClient {
 /** Every request gets exactly one response that `isLast`, also if its client has gone. */
 export type Respond = (response: ClientResponse, isLast: boolean) => void;
 
+/** A call that this replica has refused. It keeps a command that has an id, which may have been applied before (C8). */
+interface Refusal {
+  readonly outcome: Uint8Array;
+  readonly command: EncodedCommand | null;
+}
+
 /** A request whose entry was proposed. */
 export interface Batch {
   readonly client: RemoteClient;
@@ -69,8 +75,8 @@ export interface Batch {
   readonly respond: Respond;
   readonly sequences: readonly number[];
   readonly through: number;
-  /** The outcomes of the calls that this replica has refused. */
-  readonly refusals: ReadonlyMap<number, Uint8Array> | null;
+  /** By sequence. */
+  readonly refusals: ReadonlyMap<number, Refusal> | null;
   readonly deadlineMs: number;
   /** `refused`: the leader has applied the entry without effect. */
   phase: 'proposed' | 'chosen' | 'refused';
@@ -216,9 +222,13 @@ export class ClientSubmitter {
     const through = calls.at(-1)?.sequence ?? acknowledged;
     const refusals = this.refusalsOf(client, calls);
     // After an earlier attempt, only the log can tell whether nothing was done. Its entry then ends that attempt too.
-    if (refusals?.size === calls.length && !request.isRetry) {
+    // Once it is applied, this replica also knows every id that was acknowledged before.
+    if (refusals?.size === calls.length && !request.isRetry && calls.every(({ id }) => id === '')) {
       this.omitted.set(client, { through, after });
-      return respond({ type: 'outcomes', outcomes: [...refusals.values()] }, true);
+      return respond(
+        { type: 'outcomes', outcomes: Array.from(refusals.values(), ({ outcome }) => outcome) },
+        true,
+      );
     }
     const sequences = calls.map(sequenceOf);
     const commands = refusals === null ? calls : calls.filter(({ sequence }) => !refusals.has(sequence));
@@ -260,15 +270,16 @@ export class ClientSubmitter {
   }
 
   /** Rule C4: only bytes that every replica can decode enter the log, because a command that cannot be applied stops them all. */
-  private refusalsOf(client: RemoteClient, calls: readonly NumberedCall[]): Map<number, Uint8Array> | null {
-    let refusals: Map<number, Uint8Array> | null = null;
+  private refusalsOf(client: RemoteClient, calls: readonly NumberedCall[]): Map<number, Refusal> | null {
+    let refusals: Map<number, Refusal> | null = null;
     for (const { sequence, id, bytes } of calls) {
       try {
         client.check(decodeUntrustedValue(bytes, 'the command'));
         if (id !== '') this.deps.checkId(id);
       } catch (error) {
         const { code, message } = refusalOf(error);
-        (refusals ??= new Map()).set(sequence, failure(code, message));
+        const command = id === '' ? null : { id, bytes: new Uint8Array(bytes) };
+        (refusals ??= new Map()).set(sequence, { outcome: failure(code, message), command });
       }
     }
     return refusals;
@@ -333,7 +344,10 @@ export class ClientSubmitter {
   private outcomeOf(batch: Batch, session: ClientSession, sequence: number): Uint8Array | null {
     if (sequence <= session.forgottenThrough) return FORGOTTEN;
     const result = session.resultOf(sequence);
-    if (result === undefined) return batch.refusals?.get(sequence) ?? PASSED_OVER;
+    if (result === undefined) {
+      const { outcome = PASSED_OVER, command } = batch.refusals?.get(sequence) ?? {};
+      return (command && this.deps.state.metadata.ids.outcomeOf(command)) ?? outcome;
+    }
     if (result.outcome.length > 0) return result.outcome;
     if (batch.lacking === null) {
       batch.lacking = new Set([this.deps.log.identity.replicaId]);

@@ -7,7 +7,8 @@
 import { hash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_TTL_MS, supports } from '@kvd/protocol';
-import { withoutBufferPrefix } from '@kvd/protocol/machine';
+import { encodeOutcome, withoutBufferPrefix } from '@kvd/protocol/machine';
+import type { EncodedCommand } from '../wire.js';
 import { hashOf, IdIndex } from './id-index.js';
 
 const SEGMENT_BYTES = 256 * 1024;
@@ -80,6 +81,16 @@ export class IdTable {
   get(id: string): IdRecord | null {
     const { length, hash: idHash } = encode(id);
     return this.index.find(idHash, (address) => this.recordAt(address, length));
+  }
+
+  /** The encoded outcome of this very command, or null if it was not applied with its id. */
+  outcomeOf({ id, bytes }: EncodedCommand): Uint8Array | null {
+    const earlier = this.get(id);
+    if (earlier === null || !isSameCommand(earlier, bytes)) return null;
+    if (earlier.outcome.length > 0) return earlier.outcome;
+    const message =
+      'apply() has run once for the command, but this replica lacks its outcome; another may have it';
+    return encodeOutcome({ type: 'failed', code: 'KVD_RESULT_LOST', message });
   }
 
   add(id: string, { index, appliedMs, fingerprint, outcome }: IdRecord): void {

@@ -82,6 +82,7 @@ const log = await openLog({
   clients: {
     check({ account, cents }: Payment) {
       if (typeof account !== 'string' || !Number.isSafeInteger(cents)) throw new Error('this is no payment');
+      return true;
     },
     queries: { balance: (account: string) => balances.get(account) ?? 0 },
     entries: () => true,

@@ -1,0 +1,43 @@
+/**
+ * Decides who learns what about an exception in a function of the option `clients` that reads the state. A Rejection or a KvdError is
+ * meant for the caller. Any other may quote stored data, so only the operator sees it.
+ */
+import type { Trace } from '@kvd/log-core';
+import { Rejection } from '@kvd/machine';
+import { errorReport, KvdError, withCause } from '@kvd/protocol';
+import { LogLimiter } from '@kvd/transport';
+import type { Caller } from './options.js';
+
+const LOG_INTERVAL_MS = 1_000;
+
+export class CallbackFailures {
+  readonly #logLimiter = new LogLimiter(LOG_INTERVAL_MS);
+  /** Events are discarded by default, so the first failure of each function is also a process warning. */
+  readonly #warnedOf = new Set<string>();
+
+  constructor(private readonly trace: Trace) {}
+
+  /** The error for the caller. `callback` names the function, such as `clients.queries.total`. */
+  errorFor(thrown: unknown, callback: string, caller: Caller): KvdError {
+    try {
+      if (thrown instanceof KvdError) return new KvdError(thrown.code, thrown.message);
+      if (thrown instanceof Rejection) return withCause(new KvdError('KVD_REJECTED', thrown.message), thrown);
+    } catch {
+      // A getter or a proxy has thrown.
+    }
+    this.#report(errorReport(thrown), callback, caller);
+    return new KvdError(
+      'KVD_BAD_REQUEST',
+      `${callback} has thrown an exception, which the replica has logged; only the message of a Rejection or a KvdError is shown to a caller`,
+    );
+  }
+
+  #report(reason: string, callback: string, { name: caller }: Caller): void {
+    const suppressed = this.#logLimiter.admit(callback);
+    if (suppressed === null) return;
+    this.trace.event('error', 'client-callback-failed', { callback, caller, reason, suppressed });
+    if (this.#warnedOf.has(callback)) return;
+    this.#warnedOf.add(callback);
+    process.emitWarning(`${callback} has thrown ${reason}`, { code: 'KVD_MACHINE_FAILED' });
+  }
+}
