@@ -63,10 +63,10 @@ t.test('a snapshot of a cluster that has never been written to stays empty', asy
   t.same(await db.hasMany(['a'], { snapshot }), [false]);
   t.same(await db.keys({ snapshot }).all(), []);
   t.same(await iterator.all(), []);
-  await db.clear({ snapshot });
+  await db.clear({ gte: 'a', snapshot });
   t.same(await db.iterator().all(), [['a', '1']], 'without a prefix the keys are those of the cluster');
   t.same(await codes(db.put('', 'x')), ['LEVEL_INVALID_KEY', 'KVD_BAD_REQUEST']);
-  await db.clear();
+  await db.clear({ gte: 'a' });
   t.same(await db.keys().all(), []);
 });
 

@@ -64,7 +64,12 @@ t.test('a Level database without a prefix neither lists nor clears jobs', async 
   const jobs = await contentOf('kvd/');
   const db = new KvdLevel({ endpoints });
   t.teardown(() => db.close());
-  for (const options of [{}, { limit: 3 }, { reverse: true, limit: 9 }, { gte: 'a', lte: 'z' }]) {
+  for (const options of [
+    { gte: 'a' },
+    { gte: 'a', limit: 3 },
+    { gte: 'a', reverse: true, limit: 9 },
+    { gte: 'a', lte: 'z' },
+  ]) {
     await db.batch(['a', 'y', 'z'].map((key) => ({ type: 'put', key, value: '' })));
     t.same(await db.keys({ limit: 2 }).all(), ['a', 'y']);
     t.same(await db.keys({ reverse: true }).all(), ['z', 'y', 'a']);

@@ -10,7 +10,7 @@ import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { type Format, fromBytes, type Encoded, toBytes } from './bytes.js';
 import { Cursor } from './cursor.js';
 import { LevelError } from './errors.js';
-import { type Bounds, isEmpty, Keyspace } from './keyspace.js';
+import { type Bounds, isEmpty, isWholeStore, Keyspace } from './keyspace.js';
 import { OperationOrder } from './operation-order.js';
 import { Remote, type Write } from './remote.js';
 import { KvdSnapshot } from './snapshot.js';
@@ -29,7 +29,7 @@ export interface KvdLevelOptions<K = string, V = string>
    * none, and then every key outside `kvd/` belongs to the database. Databases can share a cluster if no
    * prefix begins with another one: end them with the same separator, as in 'users/' and 'orders/'.
    *
-   * Always set a prefix unless the cluster holds nothing else, because `clear()` would delete all your keys. Iterators
+   * Without a prefix, `clear()` needs a range, and otherwise fails with LEVEL_NOT_SUPPORTED. Iterators
    * and `clear()` skip the keys below `kvd/`, unless their whole range lies there. The prefix counts toward the maximum
    * key length. The empty key can be used only in a database that has a prefix.
    */
@@ -197,6 +197,11 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
     const remote = this.#connected();
     const range = this.#keyspace.range(bounds);
     if (isEmpty(range)) return;
+    if (isWholeStore(range))
+      throw new LevelError(
+        'LEVEL_NOT_SUPPORTED',
+        'clear() would delete the keys of every program in the cluster, so nothing was done: give the database a prefix, or clear() a range',
+      );
     await this.#operationOrder.track(async () => {
       // Without a limit or snapshot, try one range deletion. It returns false if the range is too large for that.
       const isWholeRange = limit < 0 && !isSnapshotSet(snapshot);

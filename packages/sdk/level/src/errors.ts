@@ -26,7 +26,7 @@ export type LevelErrorCode =
   | 'LEVEL_ABORTED'
   /** The database is closed, or could not connect. `await db.open()` tries again. */
   | 'LEVEL_DATABASE_NOT_OPEN'
-  /** An option is not supported, or a snapshot belongs to another database. */
+  /** An option is not supported, a snapshot belongs to another database, or `clear()` has neither a prefix nor a range. */
   | 'LEVEL_NOT_SUPPORTED'
   /** Any other refusal; `cause` has the reason. */
   | 'LEVEL_REMOTE_ERROR';

@@ -89,6 +89,11 @@ export function isEmpty({ from, to }: Range): boolean {
   return to !== null && Buffer.compare(from, to) >= 0;
 }
 
+/** The smallest key is a single zero byte. */
+export function isWholeStore({ from, to }: Range): boolean {
+  return to === null && Buffer.compare(from, Uint8Array.of(0)) <= 0;
+}
+
 export function isIn({ from, to }: Range, key: Uint8Array): boolean {
   return Buffer.compare(from, key) <= 0 && (to === null || Buffer.compare(key, to) < 0);
 }
