@@ -108,7 +108,7 @@ t.test("etcd's API neither counts an erased key nor replays it at the compact re
 
 t.test('kvctl grants the permission to erase, and the token sees only its own erasures', async (t) => {
   for (const name of ['eraser', 'writer'])
-    await succeed('POST', '/v1/auth', { create: { name, id: tokenIdOf(name), write: [''] } });
+    await succeed('POST', '/v1/auth', { create: { name, id: tokenIdOf(name), allKeys: ['write'] } });
   const grants = ['--erase', 'patient/', '--erase-queue', 'mail', '--erase-journal', 'audit'];
   await runCli(['-e', address, 'token', 'update', 'eraser', ...grants]);
   await succeed('POST', '/v1/auth', { enable: { name: 'admin', id: tokenIdOf('admin') } });

@@ -42,7 +42,7 @@ test('a token without permission gets 403 for an invalid request, at the leader,
   for (const change of [
     { enable: { name: 'admin', id: tokenIdOf(admin) } },
     { create: { name: 'writer', id: tokenIdOf(writer), write: ['app/'] } },
-    { create: { name: 'reader', id: tokenIdOf(reader), read: [''] } },
+    { create: { name: 'reader', id: tokenIdOf(reader), allKeys: ['read'] } },
   ])
     t.equal(await statusOf(found[0] ?? 0, admin, 'POST', '/v1/auth', JSON.stringify(change)), 200);
   for (const port of found) {

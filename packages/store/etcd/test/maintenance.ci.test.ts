@@ -162,7 +162,7 @@ test('scripts written for etcd get the responses that they expect from every rep
     'with authentication enabled, maintenance and membership changes require an admin',
     async (t) => {
       const admin = await issueToken(cluster.address(leader), 'enable', { name: 'admin' });
-      const permissions = { read: [''], write: [''] };
+      const permissions = { allKeys: ['read', 'write'] };
       const ben = await issueToken(cluster.address(leader), 'create', { name: 'ben', ...permissions }, admin);
       const calls = {
         'maintenance/hash': {},

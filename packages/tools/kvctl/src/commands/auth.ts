@@ -138,7 +138,7 @@ export const AUTH_COMMANDS: CommandRows = {
     globalOptions: CONNECTION_OPTIONS,
     options: tokenOptions,
     run: async (context, args) => {
-      const createFields = { ...permissionFieldsOf(context, args), ...nameAndLimitFieldsOf(args) };
+      const createFields = { ...permissionFieldsOf(args), ...nameAndLimitFieldsOf(args) };
       await issueToken(context, args.name, (id) => ({ create: { ...createFields, id } }));
     },
   }),
@@ -159,7 +159,7 @@ export const AUTH_COMMANDS: CommandRows = {
       const keepsPermissions =
         !hasPermissions(args) && (rate ?? rateBytes ?? maxKeys ?? maxBytes) !== undefined;
       await changeAuth(context, {
-        update: { ...(!keepsPermissions && permissionFieldsOf(context, args)), ...limits },
+        update: { ...(!keepsPermissions && permissionFieldsOf(args)), ...limits },
       });
       const summary = keepsPermissions ? 'new limits; its permissions are unchanged' : 'new permissions';
       await context.out.result({ name: args.name, updated: true }, `${args.name} has ${summary}`);
@@ -206,19 +206,14 @@ export const AUTH_COMMANDS: CommandRows = {
  * Converts the permission options to fields of a /v1/auth request. Read, write and erase prefixes have their own fields. Each
  * write-only prefix is sent as the equivalent key range.
  */
-function permissionFieldsOf({ out }: Context, args: Args<typeof tokenOptions>): JsonFields {
+function permissionFieldsOf(args: Args<typeof tokenOptions>): JsonFields {
   const { range, role, admin, allKeys } = args;
   for (const access of allKeys)
     if (!ACCESSES.includes(access))
       throw usage(`--all-keys ${access}: expected read, write, write-only or erase`);
   const prefixesFor = (access: string, given: readonly string[]): readonly string[] => {
-    if (given.includes('')) {
-      const problem = emptyArgumentMessage(`--${access}: the prefix is empty`, access);
-      // Scripts rely on --read '' for a reader of everything.
-      if (access === 'read') out.log(`kvctl: warning: ${problem}`);
-      else throw usage(problem);
-    }
-    return allKeys.includes(access) ? ['', ...given] : given;
+    if (given.includes('')) throw usage(emptyArgumentMessage(`--${access}: the prefix is empty`, access));
+    return given;
   };
   const ranges: object[] = prefixesFor('write-only', args.writeOnly).map((from) => ({
     access: 'write-only',
@@ -243,6 +238,7 @@ function permissionFieldsOf({ out }: Context, args: Args<typeof tokenOptions>): 
     write: prefixesFor('write', args.write),
     ...(erase.length > 0 && { erase }),
     ...(ranges.length > 0 && { ranges }),
+    ...(allKeys.length > 0 && { allKeys }),
     ...(role.length > 0 && { roles: role }),
   };
 }

@@ -29,11 +29,12 @@ const NAME_AND_ID = {
   },
 };
 
+const ACCESS = enumOf(['read', 'write', 'write-only', 'erase']);
 const RANGE_PERMISSION = component(
   'RangePermission',
   'A permission on a range of keys.',
   closedObject(
-    { access: enumOf(['read', 'write', 'write-only', 'erase']) },
+    { access: ACCESS },
     { ...bytes('from', 'The first key.'), ...bytes('to', 'The exclusive end. Empty: no upper bound.') },
   ),
 );
@@ -56,10 +57,11 @@ const TOKEN_FIELDS = {
 const TOKEN_SETTINGS = {
   ...TOKEN_FIELDS,
   read: arrayOf(string(), 'The prefixes that the token may read.'),
-  write: arrayOf(string(), 'The prefixes that the token may write. The empty prefix grants every key.'),
-  erase: arrayOf(
-    string(),
-    'The prefixes that the token may erase. The empty prefix grants every key. Responses list them in `ranges`.',
+  write: arrayOf(string(), 'The prefixes that the token may write.'),
+  erase: arrayOf(string(), 'The prefixes that the token may erase. Responses list them in `ranges`.'),
+  allKeys: arrayOf(
+    ACCESS,
+    'The kinds of access that the token has to every key. An empty prefix, or a range with two empty ends, is refused. Responses show this permission as one.',
   ),
   ends: integer('When the token expires, in ms since 1970. 0: never.'),
 };

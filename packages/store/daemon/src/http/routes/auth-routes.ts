@@ -10,6 +10,9 @@
  * "create" and "update" also accept "maxKeys", "maxBytes", "rateBytes", and:
  *
  *     "erase": [P, …], "ranges": [{"access": "read|write|write-only|erase", "from": K, "to": K}, …], "roles": [R, …]
+ *     "allKeys": ["read|write|write-only|erase", …]
+ *
+ * Only "allKeys" grants every key, because an empty prefix is usually a variable that is not set. It is stored as one.
  *
  * N is a token name, P a key prefix, K a key and R a role. "ends" is the token's expiration time. An update that has
  * limits but no permission fields leaves the permissions unchanged.
@@ -70,6 +73,7 @@ interface TokenSettings
   readonly name: string;
   readonly admin?: boolean;
   readonly ranges?: readonly RangePermission[];
+  readonly allKeys?: readonly TokenRangeGrant['access'][];
 }
 
 /** It has exactly one field. */
@@ -82,7 +86,8 @@ interface AuthChange {
   readonly revoke?: string;
 }
 
-const PERMISSION_FIELDS = ['admin', 'read', 'write', 'erase', 'ranges', 'roles'];
+const PERMISSION_FIELDS = ['admin', 'read', 'write', 'erase', 'ranges', 'allKeys', 'roles'];
+const EMPTY = new Uint8Array(0);
 
 export async function getAuth(call: HttpCall, { authorizer }: RouteTargets): Promise<HttpResponse> {
   const { query } = call;
@@ -149,8 +154,18 @@ function rightsOf(token: TokenSettings, path: string): Pick<PermissionsUpdate, '
   return { admin: token.admin ?? false, grants: [...grantsOf('read'), ...grantsOf('write')] };
 }
 
-function prefixesOf(token: TokenSettings, access: 'read' | 'write' | 'erase', path: string): Uint8Array[] {
-  return (token[access] ?? []).map((prefix, i) => bytesOf({ prefix }, 'prefix', `${path}.${access}[${i}]`));
+function prefixesOf(token: TokenSettings, access: TokenRangeGrant['access'], path: string): Uint8Array[] {
+  const given = access === 'write-only' ? [] : (token[access] ?? []);
+  const prefixes = given.map((prefix, i) => {
+    const field = `${path}.${access}[${i}]`;
+    if (prefix === '') rejectField(field, `is empty, which ${everyKeyRemedy(access)}`);
+    return bytesOf({ prefix }, 'prefix', field);
+  });
+  return token.allKeys?.includes(access) ? [EMPTY, ...prefixes] : prefixes;
+}
+
+function everyKeyRemedy(access: TokenRangeGrant['access']): string {
+  return `would cover every key; if you mean that, use "allKeys": ["${access}"]`;
 }
 
 /** The field is omitted if no quota is given, because older members do not support it. */
@@ -164,8 +179,8 @@ function rangesAndRolesOf(token: TokenSettings, path: string): { readonly more?:
   const { roles = [] } = token;
   const ranges = [
     ...(token.ranges ?? []).map((range, i) => rangeGrantOf(range, `${path}.ranges[${i}]`)),
-    ...prefixesOf(token, 'erase', path).map(
-      (from): TokenRangeGrant => ({ access: 'erase', from, to: prefixEnd(from) }),
+    ...(['write-only', 'erase'] as const).flatMap((access) =>
+      prefixesOf(token, access, path).map((from): TokenRangeGrant => ({ access, from, to: prefixEnd(from) })),
     ),
   ];
   return ranges.length + roles.length === 0 ? {} : { more: { ranges, roles } };
@@ -173,6 +188,8 @@ function rangesAndRolesOf(token: TokenSettings, path: string): { readonly more?:
 
 function rangeGrantOf(range: RangePermission, path: string): TokenRangeGrant {
   const [from, to] = [bytesOf(range, 'from', path), bytesOf(range, 'to', path)];
+  if (from.length + to.length === 0)
+    rejectField(path, `has two empty ends, which ${everyKeyRemedy(range.access)}`);
   if (to.length > 0 && Buffer.compare(from, to) >= 0)
     rejectField(`${path}.to`, "must be greater than from, or '' for no upper bound");
   return { access: range.access, from, to };
