@@ -29,7 +29,7 @@ async function commandStatuses(
 
 async function openWithTls(
   t: Test,
-  options: Pick<OpenLogOptions, 'tls' | 'tlsClients' | 'tlsPeerNames'> = {},
+  options: Pick<OpenLogOptions, 'tls' | 'tlsClients' | 'tlsPeerNames' | 'tlsClientNames'> = {},
 ) {
   const logs = new Counters(t);
   const authority = new TestAuthority(logs.path('ours'));
@@ -48,6 +48,7 @@ for (const tlsClients of ['required', 'optional'] as const)
   test(`the commands need the certificate of a replica, with tlsClients ${tlsClients}`, async (t) => {
     const { logs, log, authority, revoked, as } = await openWithTls(t, {
       tlsClients,
+      tlsClientNames: 'client',
       tlsPeerNames: ['*.example.com'],
     });
     const client = authority.issue({ name: 'client' });

@@ -120,7 +120,13 @@ test("a client's certificate gives it its name, and none of a replica's rights",
   const logs = new ClientLogs(t);
   const authority = new TestAuthority(logs.path('ours'));
   const { cert: tlsCert, key: tlsKey } = authority.issue({ name: 'replica', hosts: ['127.0.0.1'] });
-  const log = await logs.openOne({ tlsCert, tlsKey, tlsCa: authority.ca, admin: true });
+  const log = await logs.openOne({
+    tlsCert,
+    tlsKey,
+    tlsCa: authority.ca,
+    tlsClientNames: 'shop,blind',
+    admin: true,
+  });
   const { ca } = authority;
   const as = ({ cert, key }: { cert: string; key: string }) => logs.connect(log, { tls: { ca, cert, key } });
   const shop = authority.issue({ name: 'shop' });
@@ -139,7 +145,7 @@ test("a client's certificate gives it its name, and none of a replica's rights",
   t.equal((await call(log, '/v1/log/queries/caller', { ca: pems.ca, method: 'POST' })).status, 401);
   await t.rejects(as(authority.issue({ name: 'web', hosts: ['web.example'] })), {
     code: 'KVD_UNAUTHENTICATED',
-    message: /tlsPeerNames/,
+    message: /tlsClientNames/,
   });
   for (const path of ['/v1/snapshot', '/v1/members', '/v1/log?from=1'])
     t.equal((await call(log, path, pems)).status, 401, path);

@@ -1,12 +1,12 @@
-/** Under a CA that also certifies other servers, a replica's rights need the name of a member, or one in tlsPeerNames. */
-import { once } from 'node:events';
-import { readFileSync, writeFileSync } from 'node:fs';
+/** Under a CA that also certifies other servers, a replica's rights need the name of a member, or one in tlsPeerNames, and a client's one in tlsClientNames. */
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { connect, type TLSSocket } from 'node:tls';
 import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
+import { ClientLogs } from '../log/support/client-logs.js';
+import { call } from '../log/support/admin.js';
 import { Counters, freeAddress, PATIENT } from '../log/support/counters.js';
-import { KvdProcess, until } from '../support/kvd-process.js';
+import { KvdProcess } from '../support/kvd-process.js';
 import { kvctlBin, runProgram } from '../support/cluster.js';
 import { type CertificateFiles, TestAuthority, tlsFlags } from './support/certificates.js';
 
@@ -70,12 +70,19 @@ test('a replica with the certificate of another server is refused, until its nam
   t.equal(await allowing.submit(1, PATIENT), 8);
 });
 
-test('the store serves another server neither as a replica nor as a client', async (t) => {
+test('the store serves another server or an employee neither as a replica nor as a client', async (t) => {
   const directory = t.testdir({});
   const authority = new TestAuthority(path.join(directory, 'tls'));
   const own = authority.issue({ name: 'replica', hosts: ['127.0.0.1'] });
   const address = `127.0.0.1:${(await freePorts(1))[0]}`;
-  const flags = ['--tls-clients', 'required', '--tls-peer-names', 'backup.example,*.kvd.example'];
+  const flags = [
+    '--tls-clients',
+    'required',
+    '--tls-peer-names',
+    'backup.example,*.kvd.example',
+    '--tls-client-names',
+    'app',
+  ];
   const replica = ['--id', '1', '--peers', `1=${address}`, '--data', path.join(directory, 'data')];
   await new KvdProcess(t, [...replica, ...tlsFlags(authority, own), ...flags]).ready();
   const save = (files: CertificateFiles) =>
@@ -89,7 +96,8 @@ test('the store serves another server neither as a replica nor as a client', asy
     ]);
   const server = (host: string) => authority.issue({ name: host, hosts: [host] });
 
-  t.match(await save(server('wiki.example')), { stderr: /KVD_UNAUTHENTICATED.*--tls-peer-names/ });
+  for (const files of [server('wiki.example'), authority.issue({ name: 'employee' })])
+    t.match(await save(files), { stderr: /KVD_UNAUTHENTICATED.*--tls-client-names/ });
   for (const files of [
     own,
     server('backup.example'),
@@ -99,56 +107,65 @@ test('the store serves another server neither as a replica nor as a client', asy
     t.match(await save(files), { code: 0 }, files.cert);
 });
 
-test('a resumed session stays open while the CA above its intermediate is trusted', async (t) => {
-  const logs = new Counters(t);
-  const root = new TestAuthority(logs.path('root'), 'root');
-  const next = new TestAuthority(logs.path('next'), 'next');
-  const intermediate = new TestAuthority(logs.path('intermediate'), 'intermediate', root);
-  const spare = new TestAuthority(logs.path('spare'), 'spare');
-  const tlsCa = logs.path('trusted.pem');
-  const trust = (...authorities: TestAuthority[]) =>
-    writeFileSync(tlsCa, authorities.map(({ ca }) => readFileSync(ca, 'utf8')).join(''));
-  trust(root, next, spare);
-  const own = next.issue({ name: 'replica', hosts: ['127.0.0.1'] });
-  const [port = 0] = await freePorts(1);
-  const flags = ['--id', '1', '--peers', `1=127.0.0.1:${port}`, '--data', logs.path('data')];
-  const kvd = await new KvdProcess(t, [
-    ...flags,
-    '--tls-ca',
-    tlsCa,
-    '--tls-cert',
-    own.cert,
-    '--tls-key',
-    own.key,
-  ]).ready();
-  const app = intermediate.issue({ name: 'app' });
-  const cert = [app.cert, intermediate.ca].map((file) => readFileSync(file, 'utf8')).join('');
-  const ask = (socket: TLSSocket) => {
-    socket.write('GET /livez HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n');
-    return once(socket, 'data');
-  };
-  const dial = (session?: Buffer): TLSSocket => {
-    const socket = connect({
-      port,
-      host: '127.0.0.1',
-      ca: readFileSync(next.ca),
-      cert,
-      key: readFileSync(app.key),
-      session,
+test('only a listed certificate is a client of a log, under the name by which it is listed', async (t) => {
+  const logs = new ClientLogs(t);
+  const authority = new TestAuthority(logs.path('tls'));
+  const { cert: tlsCert, key: tlsKey } = authority.issue({ name: 'replica', hosts: ['127.0.0.1'] });
+  const tls = { tlsCert, tlsKey, tlsCa: authority.ca };
+  const log = await logs.openOne({
+    ...tls,
+    tlsClientNames: ['shop', 'www.example', '*.apps.example'],
+    admin: true,
+  });
+  const ask = (files: CertificateFiles, route: string, method = 'GET') =>
+    call(log, route, {
+      ca: readFileSync(authority.ca),
+      cert: readFileSync(files.cert),
+      key: readFileSync(files.key),
+      method,
     });
-    t.teardown(() => socket.destroy());
-    return socket.on('error', () => undefined);
-  };
-  const full = dial();
-  const [[session]] = await Promise.all([once(full, 'session'), ask(full)]);
-  const resumed = dial(session as Buffer);
-  await ask(resumed);
-  t.ok(resumed.isSessionReused());
 
-  trust(root, next);
-  await kvd.waitLogged(/tls-files-renewed/);
-  t.notMatch(kvd.stderr, /tls-connection-ended/);
-  await Promise.all([ask(full), ask(resumed)]);
-  trust(next);
-  await until(() => kvd.stderr.match(/no longer trusted/g)?.length === 2, 'both to be closed');
+  for (const [wish, name] of [
+    [{ name: 'shop' }, 'shop'],
+    [{ name: 'mail.apps.example' }, 'mail.apps.example'],
+    [{ name: 'root', hosts: ['other.example', 'billing.apps.example'] }, 'billing.apps.example'],
+  ] as const) {
+    const files = authority.issue(wish);
+    t.match(await ask(files, '/v1/log/queries/caller', 'POST'), { status: 200, text: `"${name}"` });
+    t.match(await ask(files, '/metrics'), { status: 200 });
+    t.match(await ask(files, '/v1/snapshot'), { status: 401 }, "none of a replica's rights");
+  }
+  for (const wish of [
+    { name: 'employee' },
+    { name: 'shop.example' },
+    { name: 'apps.example' },
+    { name: 'two.levels.apps.example' },
+    { name: 'wildcard', hosts: ['*.example', '*.apps.example'] },
+  ]) {
+    const files = authority.issue(wish);
+    const refusal = { status: 401, text: /tlsClientNames/ };
+    t.match(await ask(files, '/v1/log/queries/caller', 'POST'), refusal, wish.name);
+    t.match(await ask(files, '/metrics'), refusal, wish.name);
+  }
+  await t.rejects(logs.openOne({ ...tls, tlsClientNames: '*' }, '2'), /tlsClientNames/);
+});
+
+test('a certificate stands for a token only if its name is listed', async (t) => {
+  const directory = t.testdir({});
+  const authority = new TestAuthority(path.join(directory, 'tls'));
+  const own = authority.issue({ name: 'replica', hosts: ['127.0.0.1'] });
+  const address = `127.0.0.1:${(await freePorts(1))[0]}`;
+  const replica = ['--id', '1', '--peers', `1=${address}`, '--data', path.join(directory, 'data')];
+  await new KvdProcess(t, [...replica, ...tlsFlags(authority, own), '--tls-client-names', 'app']).ready();
+  const kvctl = (files: CertificateFiles, ...words: string[]) =>
+    runProgram(kvctlBin, ['-e', address, ...tlsFlags(authority, files), ...words]);
+  await kvctl(own, 'token', 'create', 'app', '--write', 'a/');
+  await kvctl(own, 'auth', 'enable');
+
+  t.match(await kvctl(authority.issue({ name: 'app', hosts: ['app.example'] }), 'put', 'a/1', '1'), {
+    code: 0,
+  });
+  t.match(await kvctl(authority.issue({ name: 'admin' }), 'put', 'a/1', '2'), {
+    stderr: /KVD_UNAUTHENTICATED.*--tls-client-names/,
+  });
 });

@@ -105,7 +105,7 @@ test('with TLS, another machine needs a certificate or a token', inOwnNetwork(),
     };
     const open = ['GET /livez', 'GET /readyz', 'GET /metrics', 'GET /v1/openapi.json', 'GET /v1/auth'];
     const served: string[] = [];
-    // The agent resumes TLS sessions, which Node.js then reports as authorized.
+    // The agent tries to resume TLS sessions, which Node.js would then report as authorized.
     const agent = new https.Agent({ ca });
     const routes = Object.entries(paths).flatMap(([target, methods]) =>
       Object.keys(methods).map((method) => `${method.toUpperCase()} ${target}`),

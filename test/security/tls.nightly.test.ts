@@ -177,7 +177,13 @@ test('an invalid certificate is rejected with the reason, and renewed certificat
   const cluster = await startCluster({
     replicas: 3,
     noWait: true,
-    flagsOf: (id) => [...tlsFlags(authority, files[id - 1] as CertificateFiles), '--tls-clients', 'required'],
+    flagsOf: (id) => [
+      ...tlsFlags(authority, files[id - 1] as CertificateFiles),
+      '--tls-clients',
+      'required',
+      '--tls-client-names',
+      'ada',
+    ],
   });
   t.teardown(() => cluster.close());
   const tls = { ca: authority.ca, ...authority.issue({ name: 'ada' }) };

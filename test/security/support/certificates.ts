@@ -18,6 +18,8 @@ export interface CertificateWish {
   readonly isForServers?: boolean;
   /** Validity in days; default 10. A negative value creates an expired certificate. */
   readonly days?: number;
+  /** Replaces `days`. It is rounded down to a second. */
+  readonly expiresAtMs?: number;
 }
 
 const IS_ADDRESS = /^[\d.]+$|:/;
@@ -56,7 +58,13 @@ export class TestAuthority {
   }
 
   /** Issues a certificate, overwriting the files of an earlier one with the same name. */
-  issue({ name, hosts = [], isForServers = hosts.length > 0, days = 10 }: CertificateWish): CertificateFiles {
+  issue({
+    name,
+    hosts = [],
+    isForServers = hosts.length > 0,
+    days = 10,
+    expiresAtMs,
+  }: CertificateWish): CertificateFiles {
     const file = (end: string): string => path.join(this.directory, `${name}.${end}`);
     const [cert, key, request, extensions] = [file('pem'), file('key'), file('csr'), file('ext')];
     newKey(key);
@@ -67,6 +75,11 @@ export class TestAuthority {
       ...(names.length > 0 ? [`subjectAltName=${names.join(',')}`] : []),
     ];
     writeFileSync(extensions, `${lines.join('\n')}\n`);
+    if (expiresAtMs !== undefined) {
+      const end = new Date(expiresAtMs).toISOString().replace(/[-T:]|\.\d+/g, '');
+      this.runCa([], '-in', request, '-extfile', extensions, '-enddate', end, '-notext', '-out', cert);
+      return { cert, key };
+    }
     this.count += 1;
     const signed = ['-CA', this.ca, '-CAkey', this.key, '-set_serial', String(this.count)];
     openssl(
@@ -93,14 +106,20 @@ export class TestAuthority {
       const serial = new X509Certificate(readFileSync(file(`${name}.pem`))).serialNumber;
       return `R\t${ends}\t250101000000Z\t${serial.padStart(2, '0')}\tunknown\t/CN=${name}\n`;
     });
-    writeFileSync(file('index'), index.join(''));
-    writeFileSync(
-      file('crl.conf'),
-      `[ca]\ndefault_ca=all\n[all]\ndatabase=${file('index')}\ndefault_md=sha256\ndefault_crl_days=30\n`,
-    );
-    const signed = ['-cert', this.ca, '-keyfile', this.key];
-    openssl('ca', '-gencrl', '-config', file('crl.conf'), ...signed, '-out', file('crl.pem'));
+    this.runCa(index, '-gencrl', '-out', file('crl.pem'));
     return file('crl.pem');
+  }
+
+  /** Runs `openssl ca` on a database with these lines. */
+  private runCa(lines: readonly string[], ...args: readonly string[]): void {
+    const [index, config] = [path.join(this.directory, 'index'), path.join(this.directory, 'ca.conf')];
+    writeFileSync(index, lines.join(''));
+    const settings = `database=${index}\nnew_certs_dir=${this.directory}\nrand_serial=yes\ndefault_md=sha256\ndefault_crl_days=30`;
+    writeFileSync(
+      config,
+      `[ca]\ndefault_ca=all\n[all]\n${settings}\npolicy=any\n[any]\ncommonName=supplied\n`,
+    );
+    openssl('ca', '-batch', '-config', config, '-cert', this.ca, '-keyfile', this.key, ...args);
   }
 }
 

@@ -96,7 +96,10 @@ function contextOf(pems: Pems): SecureContext {
     const pem = pems[option];
     if (pem !== undefined) parseOrThrow(option, () => new X509Certificate(pem));
   }
-  return parseOrThrow('key', () => createSecureContext({ ...pems }));
+  // The given CA is trusted also if it is an intermediate one, without its root.
+  return parseOrThrow('key', () =>
+    createSecureContext({ ...pems, allowPartialTrustChain: pems.ca !== undefined }),
+  );
 }
 
 function parseOrThrow<T>(option: PemOption, parse: () => T): T {

@@ -43,6 +43,7 @@ export * from './time/every.js';
 export type { Ticked, TickMeter } from './time/ticker.js';
 export * from './time/timeout.js';
 export * from './tls/certificates.js';
+export { certifiedClientOf } from './tls/client-names.js';
 export * from './tls/credentials.js';
 export { isPemText } from './tls/pem-files.js';
 export * from './tls/tls-port.js';

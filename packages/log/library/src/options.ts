@@ -62,6 +62,11 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    * `*.kvd.example` stands for the names directly below that domain. A CA from `kvctl cert create` does not need this.
    */
   readonly tlsPeerNames?: string | readonly string[] | undefined;
+  /**
+   * The common names or alternative names of the certificates that are clients. They get no replica's rights. `*.apps.example`
+   * stands for the names directly below that domain. A CA from `kvctl cert create` does not need this. Default: none.
+   */
+  readonly tlsClientNames?: string | readonly string[] | undefined;
   /** A certificate revocation list (CRL). */
   readonly tlsCrl?: Pem | undefined;
   /** `accept` also allows connections without TLS, for migrating a cluster, and so needs `insecure` beyond loopback. Default: `require`, with a certificate. */

@@ -14,7 +14,7 @@ const ROOT: AuthReport = { ...ON, name: 'root', admin: true };
 const BUSY: Response = { type: 'error', code: 'KVD_OVERLOADED', message: 'busy', outcome: 'not-done' };
 const REFUSED: Refusal = { code: 'KVD_FORBIDDEN', message: 'as of here' };
 
-const TRUSTS_NOBODY = { trusts: () => false };
+const TRUSTS_NOBODY = { trusts: () => false, unlistedRefusalOf: () => null };
 
 interface World {
   leader: AuthReport | Response | 'silent' | null;

@@ -12,6 +12,7 @@ const TEXTS: Readonly<Record<string, unknown>> = {
   tls: 'accept',
   site: 'berlin',
   'tls-peer-names': ['backup.example'],
+  'tls-client-names': ['shop'],
   'tls-clients': 'required',
   readmit: 'manual',
   'log-level': 'warn',

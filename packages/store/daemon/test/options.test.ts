@@ -85,6 +85,12 @@ const SAMPLES: Record<
     read: (o) => o.tls?.peerNames,
     becomes: ['a.example', '*.b.example', '::1'],
   },
+  'tls-client-names': {
+    text: 'Order Service, *.apps.example',
+    json: 'Order Service,*.apps.example',
+    read: (o) => o.tls?.clientNames,
+    becomes: ['Order Service', '*.apps.example'],
+  },
   'tls-crl': { text: '/crl.pem', json: '/crl.pem', read: (o) => o.tls?.paths.crl, becomes: '/crl.pem' },
   'tls-ca': { text: '/ca.pem', json: '/ca.pem', read: (o) => o.tls?.paths.ca, becomes: '/ca.pem' },
   tls: { text: 'accept', json: 'accept', read: (o) => o.tls?.mode, becomes: 'accept' },

@@ -52,6 +52,11 @@ export interface KvdSettings {
    * `*.kvd.example` stands for the names directly below that domain. A CA from `kvctl cert create` does not need this.
    */
   readonly tlsPeerNames?: string | readonly string[];
+  /**
+   * The common names or alternative names of the certificates that are clients. They get no replica's rights. `*.apps.example`
+   * stands for the names directly below that domain. A CA from `kvctl cert create` does not need this. Default: none.
+   */
+  readonly tlsClientNames?: string | readonly string[];
   /** The certificate revocation list (CRL). */
   readonly tlsCrl?: string;
   /**

@@ -11,12 +11,13 @@ import dns from 'node:dns';
 import type { IncomingHttpHeaders } from 'node:http';
 import type { Server, Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { isForServers } from '@kvd/protocol';
+import { certifiedNameOf } from '@kvd/protocol';
 import { isLoopback, peerCertificateOf } from '@kvd/socket';
 import { formatAddress, type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import type { HostOptions } from '../options/host-options.js';
 import { badUsage, StartError } from '../start-error.js';
 import type { Certificates } from '../tls/certificates.js';
+import { type CertifiedClient, certifiedClientOf, namesIn } from '../tls/client-names.js';
 
 /** The headers in which proxies name the client. Only the first is a standard (RFC 7239). */
 const FORWARDING_HEADERS = ['forwarded', 'x-forwarded-for', 'x-real-ip'];
@@ -32,8 +33,8 @@ type ProtectionOptions = Pick<HostOptions, 'insecure' | 'tls' | 'nameOf'>;
 export class ProtectedMode {
   readonly #options: ProtectionOptions;
   readonly #certificates: Certificates | null;
-  /** The connections whose certificate has passed the check, which is too slow for every request. */
-  readonly #certified = new WeakSet<Socket>();
+  /** The connections whose certificate has had a replica's rights. That check is too slow for every request. */
+  readonly #replicas = new WeakMap<Socket, CertifiedClient>();
 
   constructor(options: ProtectionOptions, certificates: Certificates | null = null) {
     this.#options = options;
@@ -89,24 +90,33 @@ export class ProtectedMode {
     });
   }
 
-  /** Whether a client may be served without a token. TlsPort.certificateRefusalOf() rejects revoked certificates. */
+  /** Whether a client may be served without a token. TlsPort.certificateRefusalOf() rejects invalid certificates. */
   trusts(sender: Sender): boolean {
     if (this.#options.insecure) return true;
     const { socket } = sender;
-    if (!(socket instanceof TLSSocket) || !socket.authorized) return isLocal(sender);
-    // A resumed TLS 1.3 session counts as `authorized` even if it has no certificate.
+    const needsCertificate = socket instanceof TLSSocket && this.#options.tls?.clients === 'required';
+    return (!needsCertificate && isLocal(sender)) || this.clientOf(socket) !== null;
+  }
+
+  /** The client that the connection's certificate identifies, or null. Whoever has a replica's rights is a client too. */
+  clientOf(socket: Socket): CertifiedClient | null {
+    const known = certifiedClientOf(socket) ?? this.#replicas.get(socket);
+    if (known !== undefined) return known;
+    if (!(socket instanceof TLSSocket) || this.#certificates?.whyNotReplica(socket, null) !== null)
+      return null;
     const certificate = peerCertificateOf(socket);
-    if (certificate === undefined) return isLocal(sender);
-    if (this.#options.tls?.clients === 'optional' && isLocal(sender)) return true;
-    // A server's certificate is no client's: a company's CA also certifies web servers.
-    if (
-      !this.#certified.has(socket) &&
-      isForServers(certificate) &&
-      this.#certificates?.whyNotReplica(socket, null) !== null
-    )
-      return false;
-    this.#certified.add(socket);
-    return true;
+    const replica = { name: certificate === undefined ? null : certifiedNameOf(certificate) };
+    this.#replicas.set(socket, replica);
+    return replica;
+  }
+
+  /** The refusal for a valid certificate that identifies no client. Null for any other connection. */
+  unlistedRefusalOf(socket: Socket): string | null {
+    if (!(socket instanceof TLSSocket) || this.#certificates?.whyInvalid(socket) !== null) return null;
+    const certificate = peerCertificateOf(socket);
+    if (certificate === undefined || this.clientOf(socket) !== null) return null;
+    const names = namesIn(certificate).join(', ') || 'it has none';
+    return `your certificate is valid, but is no client's: add one of its names (${names}) to the replicas' ${this.#options.nameOf('tls-client-names')}`;
   }
 
   /** Why a request without TLS may not act as a replica or an operator, or null. With TLS, the certificate decides. */

@@ -105,14 +105,23 @@ const TLS_FILES = ['tls-cert', 'tls-key', 'tls-ca'] as const;
 function tlsOf(values: OptionValues, nameOf: OptionNamer): TlsSettings | null {
   const { 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca, 'tls-crl': crl } = values;
   const { tls: mode = 'require', 'tls-clients': clients = 'optional', 'tls-peer-names': peerNames } = values;
+  const clientNames = values['tls-client-names'];
   if (cert !== undefined && key !== undefined && ca !== undefined)
     return {
       paths: { cert, key, ca, ...(crl !== undefined && { crl }) },
       mode,
       clients,
       ...(peerNames && { peerNames }),
+      ...(clientNames && { clientNames }),
     };
-  const names = [...TLS_FILES, 'tls-crl', 'tls-peer-names', 'tls', 'tls-clients'] as const;
+  const names = [
+    ...TLS_FILES,
+    'tls-crl',
+    'tls-peer-names',
+    'tls-client-names',
+    'tls',
+    'tls-clients',
+  ] as const;
   const firstGiven = names.find((name) => values[name] !== undefined);
   if (firstGiven === undefined) return null;
   const missing = TLS_FILES.filter((name) => values[name] === undefined).map(nameOf);

@@ -10,6 +10,7 @@ import {
   REPLICA_ID_MAX,
   unreachableReasonOf,
 } from './addresses.js';
+import { parseClientNames } from '../tls/client-names.js';
 import { parsePeerNames } from '../tls/peer-names.js';
 import { expandHome } from './home-path.js';
 import { integerOption, parsedOption, booleanOption, choiceOption, type OptionSpec } from './option-spec.js';
@@ -97,6 +98,11 @@ export const HOST_OPTION_TABLE = {
     "give a replica's rights to certificates for these hosts, besides the members'; a CA from kvctl cert create does not need this",
     'a list of host names or IP addresses, where *.DOMAIN stands for the names directly below DOMAIN',
     parsePeerNames,
+  ),
+  'tls-client-names': parsedOption(
+    "accept certificates with these names as clients, without a replica's rights; a CA from kvctl cert create does not need this",
+    'a list of common names or alternative names, where *.DOMAIN stands for the names directly below DOMAIN',
+    parseClientNames,
   ),
   'tls-crl': file('reject the certificates in this PEM revocation list (CRL)'),
   tls: choiceOption(

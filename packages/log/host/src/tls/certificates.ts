@@ -5,7 +5,7 @@
  */
 import type { X509Certificate } from 'node:crypto';
 import { type ConnectionOptions, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
-import { describeCertificateError, messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/protocol';
 import type { Trace } from '@kvd/log-core';
 import { clearInterval, peerCertificateOf, setInterval } from '@kvd/socket';
 import type { PeerTls } from '@kvd/transport';
@@ -13,6 +13,7 @@ import { warnAndPrint } from '../warn.js';
 import { parseAddress } from '../options/addresses.js';
 import { badUsage } from '../start-error.js';
 import { CertifiedConnections } from './certified-connections.js';
+import { identifyClient } from './client-names.js';
 import {
   type CertificateProblem,
   certificateProblemsOf,
@@ -58,9 +59,11 @@ export class Certificates implements PeerTls {
   /** The text of the revocation list that was loaded last. */
   #crlText = '';
   /** The open connections whose peer presented a certificate. */
-  readonly #certifiedConnections = new CertifiedConnections((socket, reason) => {
-    this.#trace.event('warn', 'tls-connection-ended', { remoteAddress: socket.remoteAddress, reason });
-  });
+  readonly #certifiedConnections = new CertifiedConnections(
+    () => ({ authorities: this.#credentials.authorities, revocations: this.#revocations }),
+    (socket, reason) =>
+      this.#trace.event('warn', 'tls-connection-ended', { remoteAddress: socket.remoteAddress, reason }),
+  );
 
   /** @throws StartError when a file cannot be read, or does not hold what it should */
   constructor(
@@ -76,7 +79,7 @@ export class Certificates implements PeerTls {
         ca: readPemSync('ca', paths.ca, this.nameOf),
       };
       this.#credentials = parseCredentials(pems, paths, this.nameOf);
-      this.#secureContext = createSecureContext(pems);
+      this.#secureContext = createSecureContext(this.pems);
       this.#lastPolledText = this.#lastEvaluatedText = JSON.stringify(pems);
     } catch (error) {
       throw badUsage(messageOf(error), { cause: error });
@@ -100,30 +103,25 @@ export class Certificates implements PeerTls {
   /** `crl` is the value of the option, and `text` what it holds. */
   async #readRevocations(crl: string, text: string): Promise<void> {
     const { readRevocations } = await import('./revocations.js');
+    const { authorities, chain } = this.#credentials;
     try {
-      this.#revocations = readRevocations(text, this.#credentials.authorities, this.nameOf);
+      this.#revocations = readRevocations(text, [...authorities, ...chain.slice(1)], this.nameOf);
     } catch (cause) {
       throw new Error(`${this.nameOf('tls-crl')}: ${pemSourceName(crl)}: ${messageOf(cause)}`, { cause });
     }
     this.#crlText = text;
   }
 
-  /** Tracks a connection, so that it is closed when its peer's certificate becomes invalid. */
-  trackConnection(socket: TLSSocket): void {
-    this.#certifiedConnections.add(socket, this.#credentials.authorities);
+  /** Validates the certificate of an accepted connection, if it has one, and identifies the client (client-names.ts). */
+  onAccepted(socket: TLSSocket): void {
+    const certificate = peerCertificateOf(socket);
+    if (certificate !== undefined && this.whyInvalid(socket) === null)
+      identifyClient(socket, certificate, this.settings.clientNames ?? [], this.#credentials.authorities);
   }
 
-  /** Returns why a certificate is invalid although its CA is trusted, or null if it is valid. */
-  revocationReasonOf(certificate: X509Certificate): string | null {
-    return this.#revocations?.has(certificate) ? 'its certificate was revoked' : null;
-  }
-
-  #closeUntrusted(): void {
-    this.#certifiedConnections.closeUntrusted(
-      this.#credentials.authorities,
-      (certificate) => this.revocationReasonOf(certificate),
-      Date.now(),
-    );
+  /** Why the other end has no valid certificate, or null. The connection is closed if its certificate becomes invalid. */
+  whyInvalid(socket: TLSSocket): string | null {
+    return this.#certifiedConnections.problemOf(socket);
   }
 
   /** Gives a replica's rights to certificates for the hosts of these addresses. They are read again for each check. */
@@ -182,11 +180,9 @@ export class Certificates implements PeerTls {
    */
   whyNotReplica(socket: TLSSocket, address: string | null): string | null {
     const certificate = peerCertificateOf(socket);
-    if (certificate === undefined) return 'it presented no certificate';
-    if (!socket.authorized) return describeCertificateError(String(socket.authorizationError));
-    this.trackConnection(socket);
+    const problem = this.whyInvalid(socket);
+    if (problem !== null || certificate === undefined) return problem;
     return (
-      this.revocationReasonOf(certificate) ??
       replicaCertificateProblemOf(certificate, address === null ? null : parseAddress(address).host) ??
       this.#whyNoPeerName(certificate)
     );
@@ -267,7 +263,7 @@ export class Certificates implements PeerTls {
       await this.#readRevocations(crl, text);
       this.#crlProblem = '';
       this.#trace.event('info', 'tls-crl-renewed', {});
-      this.#closeUntrusted();
+      this.#certifiedConnections.closeUntrusted(Date.now());
     } catch (error) {
       const reason = messageOf(error);
       if (reason !== this.#crlProblem) this.#trace.event('error', 'tls-files-refused', { reason });
@@ -281,12 +277,12 @@ export class Certificates implements PeerTls {
     const currentKinds = new Set(this.#problems().map(({ kind }) => kind));
     const newProblem = this.#problems(newCredentials).find(({ kind }) => !currentKinds.has(kind));
     if (newProblem !== undefined) throw new Error(newProblem.reason);
-    this.#secureContext = createSecureContext(pems);
+    this.#secureContext = createSecureContext(newCredentials.pems);
     this.#filesProblem = '';
-    if (JSON.stringify(pems) === JSON.stringify(this.pems)) return;
+    if (JSON.stringify(newCredentials.pems) === JSON.stringify(this.pems)) return;
     this.#credentials = newCredentials;
-    this.#closeUntrusted();
-    this.#onRenewed(pems);
+    this.#certifiedConnections.closeUntrusted(Date.now());
+    this.#onRenewed(this.pems);
     const { certExpires, caExpires } = this.report();
     this.#trace.event('info', 'tls-files-renewed', { certExpires, caExpires });
   }

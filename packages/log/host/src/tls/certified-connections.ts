@@ -1,77 +1,94 @@
 /**
- * Tracks the open connections whose peer presented a certificate. A connection is closed when its certificate expires
- * or is revoked, or when its CA is no longer trusted.
+ * Validates the certificates of connections, and closes a connection once its certificate is no longer valid: when it or a CA
+ * above it expires or is revoked, or when its CA is no longer trusted.
  */
-import type { X509Certificate } from 'node:crypto';
+import { X509Certificate } from 'node:crypto';
 import type { TLSSocket } from 'node:tls';
+import { describeCertificateError } from '@kvd/protocol';
 import { peerCertificateOf } from '@kvd/socket';
-import { chainOf, type Credentials, issuerOf } from './credentials.js';
-
-type Authorities = Credentials['authorities'];
+import { type Trust, validatePath } from './certification-path.js';
+import { CHAIN_LENGTH_MAX, type Credentials } from './credentials.js';
 
 interface CertifiedConnection {
-  readonly certificate: X509Certificate;
-  readonly expiresAtMs: number;
-  /** The CAs that were trusted during the handshake. One of them has issued the certificate. */
-  readonly authorities: Authorities;
+  readonly chain: Credentials['chain'];
+  expiresAtMs: number;
 }
 
 export class CertifiedConnections {
-  readonly #connections = new Map<TLSSocket, CertifiedConnection>();
-  /** The intermediate CAs of verified chains, by fingerprint. A resumed TLS session has a certificate, but no chain. */
-  readonly #intermediates = new Map<string, X509Certificate>();
+  readonly #valid = new Map<TLSSocket, CertifiedConnection>();
+  readonly #problems = new WeakMap<TLSSocket, string | null>();
+  readonly #trust: () => Trust;
   readonly #onClosed: (socket: TLSSocket, reason: string) => void;
 
-  constructor(onClosed: (socket: TLSSocket, reason: string) => void) {
+  constructor(trust: () => Trust, onClosed: (socket: TLSSocket, reason: string) => void) {
+    this.#trust = trust;
     this.#onClosed = onClosed;
   }
 
-  add(socket: TLSSocket, authorities: Authorities): void {
-    const certificate = socket.authorized ? peerCertificateOf(socket) : undefined;
-    if (certificate === undefined || this.#connections.has(socket)) return;
-    this.#connections.set(socket, { certificate, expiresAtMs: Date.parse(certificate.validTo), authorities });
-    socket.once('close', () => this.#connections.delete(socket));
-    // The other end may send any certificates besides its chain.
-    const [, ...others] = chainOf(certificate);
-    for (const other of others) {
-      if (!other.ca || this.#intermediates.has(other.fingerprint256)) continue;
-      const issuers = others.filter((each) => each.ca);
-      if (issuerOf({ chain: [other, ...issuers], authorities }) !== null)
-        this.#intermediates.set(other.fingerprint256, other);
-    }
+  /** Why the connection has no valid certificate, or null. From the first call on, the connection is watched. */
+  problemOf(socket: TLSSocket): string | null {
+    if (!this.#problems.has(socket)) this.#problems.set(socket, this.#add(socket));
+    return this.#problems.get(socket) ?? null;
   }
 
-  /** Closes the connections whose certificates have expired. */
   closeExpired(nowMs: number): void {
-    for (const [socket, { expiresAtMs }] of this.#connections)
-      if (nowMs >= expiresAtMs) this.#close(socket, 'its certificate has expired');
+    for (const [socket, connection] of this.#valid)
+      if (nowMs >= connection.expiresAtMs) this.#revalidate(socket, connection, nowMs);
   }
 
-  /** Closes the connections whose certificates are not from these CAs, or for which `revocationReasonOf` has a reason. */
-  closeUntrusted(
-    authorities: Authorities,
-    revocationReasonOf: (certificate: X509Certificate) => string | null,
-    nowMs: number,
-  ): void {
-    for (const [socket, connection] of this.#connections) {
-      const reason = this.#isTrusted(connection, authorities, nowMs)
-        ? revocationReasonOf(connection.certificate)
-        : 'the CA of its certificate is no longer trusted';
-      if (reason !== null) this.#close(socket, reason);
+  /** Call it when the CAs or the revocation lists have changed. */
+  closeUntrusted(nowMs: number): void {
+    for (const [socket, connection] of this.#valid) this.#revalidate(socket, connection, nowMs);
+  }
+
+  #add(socket: TLSSocket): string | null {
+    const certificate = peerCertificateOf(socket);
+    if (certificate === undefined) return 'it presented no certificate';
+    if (!socket.authorized) return describeCertificateError(String(socket.authorizationError));
+    const trust = this.#trust();
+    const chain = chainOf(socket, certificate, trust);
+    const validity = validatePath(chain, trust, Date.now());
+    if (!validity.isValid) return validity.reason;
+    if (socket.destroyed) return null;
+    this.#valid.set(socket, { chain, expiresAtMs: validity.expiresAtMs });
+    socket.once('close', () => this.#valid.delete(socket));
+    return null;
+  }
+
+  #revalidate(socket: TLSSocket, connection: CertifiedConnection, nowMs: number): void {
+    const validity = validatePath(connection.chain, this.#trust(), nowMs);
+    if (validity.isValid) {
+      connection.expiresAtMs = validity.expiresAtMs;
+      return;
     }
-  }
-
-  #isTrusted(connection: CertifiedConnection, authorities: Authorities, nowMs: number): boolean {
-    const chain = [...chainOf(connection.certificate), ...this.#intermediates.values()] as const;
-    const issuer = issuerOf({ chain, authorities });
-    if (issuer !== null) return Date.parse(issuer.validTo) > nowMs;
-    // Some releases of Node.js report no chain at all. Whichever CA it led to, it is still trusted if they all are.
-    return connection.authorities.every((earlier) => authorities.some(({ raw }) => raw.equals(earlier.raw)));
-  }
-
-  #close(socket: TLSSocket, reason: string): void {
-    this.#connections.delete(socket);
-    this.#onClosed(socket, reason);
+    this.#valid.delete(socket);
+    this.#problems.set(socket, validity.reason);
+    this.#onClosed(socket, validity.reason);
     socket.destroy();
   }
+}
+
+/** The peer's certificate, and the others that it has sent. */
+function chainOf(socket: TLSSocket, leaf: X509Certificate, { authorities }: Trust): Credentials['chain'] {
+  const others = ancestorsOf(leaf);
+  if (others.length > 0 || authorities.some((each) => leaf.checkIssued(each))) return [leaf, ...others];
+  // Some releases of Node.js report the chain only through this slower method.
+  const detailed = socket.getPeerCertificate(true) as ReturnType<TLSSocket['getPeerCertificate']> | null;
+  return [leaf, ...ancestorsOf<Detailed>(detailed ?? leaf).map(({ raw }) => new X509Certificate(raw))];
+}
+
+interface Detailed {
+  readonly raw: Buffer;
+  readonly issuerCertificate?: Detailed | undefined;
+}
+
+function ancestorsOf<T extends { readonly issuerCertificate?: T | undefined }>(certificate: T): T[] {
+  const ancestors: T[] = [];
+  for (
+    let next = certificate.issuerCertificate;
+    next !== undefined && ancestors.length < CHAIN_LENGTH_MAX;
+    next = next.issuerCertificate
+  )
+    ancestors.push(next);
+  return ancestors;
 }

@@ -20,6 +20,7 @@ export interface TlsPaths {
 export type Pems = Omit<TlsPaths, 'crl'>;
 
 export interface Credentials {
+  /** As `node:tls` takes them. */
   readonly pems: Pems;
   /** The replica's certificate first, then the intermediate certificates. */
   readonly chain: readonly [X509Certificate, ...X509Certificate[]];
@@ -34,7 +35,9 @@ export interface CertificateProblem {
 }
 
 /** The most certificates followed in a chain of issuers. It also stops a cycle. */
-const CHAIN_LENGTH_MAX = 10;
+export const CHAIN_LENGTH_MAX = 10;
+/** What `openssl x509 -addtrust serverAuth -addtrust clientAuth` appends to a certificate, in DER. */
+const TRUSTED_FOR_TLS = Buffer.from('3016301406082b0601050507030106082b06010505070302', 'hex');
 
 /**
  * @throws Error naming the option whose file holds no certificate or key, or a key that does not match the certificate
@@ -55,7 +58,18 @@ export function parseCredentials(pems: Pems, paths: TlsPaths, nameOf: OptionName
     throw new Error(
       `${nameOf('tls-key')}: ${pemSourceName(paths.key)} is not the key of the certificate in ${pemSourceName(paths.cert)}`,
     );
-  return { pems, chain: [leaf, ...intermediates], authorities };
+  const ca = authorities.map((each) => authorityPemOf(each, authorities)).join('');
+  return { pems: { ...pems, ca }, chain: [leaf, ...intermediates], authorities };
+}
+
+/**
+ * Any CA can be a trust anchor (RFC 5280, 6.1.1), but OpenSSL takes only a root for one, unless it is marked as trusted.
+ * The option `allowPartialTrustChain` would do the same, but a TLS server of Node.js ignores it.
+ */
+function authorityPemOf(authority: X509Certificate, authorities: readonly X509Certificate[]): string {
+  if (authorities.some((each) => authority.checkIssued(each)) || !authority.ca) return authority.toString();
+  const base64 = Buffer.concat([authority.raw, TRUSTED_FOR_TLS]).toString('base64');
+  return `-----BEGIN TRUSTED CERTIFICATE-----\n${base64.replace(/.{1,64}/g, '$&\n')}-----END TRUSTED CERTIFICATE-----\n`;
 }
 
 function readCertificates(
@@ -130,23 +144,8 @@ function validityOf({ chain }: Credentials): { readonly notBeforeMs: number; rea
   };
 }
 
-/** A peer's certificate, and the others that it has sent. */
-export function chainOf(certificate: X509Certificate): Credentials['chain'] {
-  const chain: [X509Certificate, ...X509Certificate[]] = [certificate];
-  for (
-    let ancestor = certificate.issuerCertificate;
-    ancestor !== undefined && chain.length < CHAIN_LENGTH_MAX;
-    ancestor = ancestor.issuerCertificate
-  )
-    chain.push(ancestor);
-  return chain;
-}
-
 /** Returns the CA at the end of the chain, or null if it is not among the authorities. */
-export function issuerOf({
-  chain,
-  authorities,
-}: Pick<Credentials, 'chain' | 'authorities'>): X509Certificate | null {
+function issuerOf({ chain, authorities }: Credentials): X509Certificate | null {
   let next: X509Certificate | undefined = chain[0];
   for (let i = 0; i < CHAIN_LENGTH_MAX && next !== undefined; i++) {
     const current: X509Certificate = next;

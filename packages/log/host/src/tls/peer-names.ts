@@ -33,9 +33,15 @@ export function hasPeerName(
   authorities: readonly X509Certificate[],
 ): boolean {
   return (
-    names.some((name) => matchesName(certificate, name)) ||
-    authorities.some((authority) => isClusterAuthority(authority) && isIssuedBy(certificate, authority))
+    names.some((name) => matchesName(certificate, name)) || isFromClusterAuthority(certificate, authorities)
   );
+}
+
+export function isFromClusterAuthority(
+  certificate: X509Certificate,
+  authorities: readonly X509Certificate[],
+): boolean {
+  return authorities.some((authority) => isClusterAuthority(authority) && isIssuedBy(certificate, authority));
 }
 
 function matchesName(certificate: X509Certificate, name: string): boolean {

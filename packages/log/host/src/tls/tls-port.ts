@@ -3,9 +3,10 @@
  * passed to the HTTP server once its handshake is complete. If TLS is required, a plaintext connection gets an error
  * response.
  */
+import { constants } from 'node:crypto';
 import type { Server, Socket } from 'node:net';
 import { createServer, type Server as TlsServer, TLSSocket } from 'node:tls';
-import { KvdError, describeTlsError, describeCertificateError } from '@kvd/protocol';
+import { KvdError, describeTlsError } from '@kvd/protocol';
 import type { LogEvent } from '@kvd/log-core';
 import { clearTimeout, peerCertificateOf, setTimeout } from '@kvd/socket';
 import type { Certificates } from './certificates.js';
@@ -20,6 +21,11 @@ const TLS_HANDSHAKE_BYTE = 0x16;
 export const TLS_REQUIRED_MESSAGE = 'this port takes only TLS';
 /** Each address that connects without TLS is logged once, up to this many addresses. */
 const LOGGED_ADDRESSES_MAX = 1_000;
+/**
+ * No session is resumed, so every connection presents its whole chain. A resumed session would repeat the verdict of an earlier
+ * handshake, and has no chain that could be validated again.
+ */
+const NO_RESUMPTION = { secureOptions: constants.SSL_OP_NO_TICKET };
 
 interface TlsPortOptions {
   readonly certificates: Certificates;
@@ -48,6 +54,7 @@ export class TlsPort {
     const { certificates, handshakeMs, log } = options;
     this.#tls = createServer({
       ...certificates.pems,
+      ...NO_RESUMPTION,
       ALPNProtocols: [...(options.protocols ?? ['http/1.1'])],
       handshakeTimeout: handshakeMs,
       requestCert: true,
@@ -81,35 +88,29 @@ export class TlsPort {
       else this.#detectProtocol(socket, serve);
     });
     this.#tls.on('secureConnection', (socket) => {
-      this.#options.certificates.trackConnection(socket);
+      this.#options.certificates.onAccepted(socket);
       serve(socket);
     });
   }
 
   /** New connections get these certificates. */
   renew(pems: Pems): void {
-    this.#tls.setSecureContext(pems);
+    this.#tls.setSecureContext({ ...pems, ...NO_RESUMPTION });
   }
 
   /** Returns why a client's connection fails the certificate check, or null if it passes. */
   certificateRefusalOf(socket: Socket): KvdError | null {
     if (!(socket instanceof TLSSocket)) return null;
-    const certificate = peerCertificateOf(socket);
-    if (certificate === undefined) {
+    if (peerCertificateOf(socket) === undefined) {
       if (this.#options.certificates.settings.clients === 'optional') return null;
       return new KvdError(
         'KVD_UNAUTHENTICATED',
         'this replica requires a client certificate (tls.cert and tls.key in a client, --tls-cert and --tls-key in kvctl)',
       );
     }
-    const revocationReason = this.#options.certificates.revocationReasonOf(certificate);
-    if (socket.authorized && revocationReason === null) return null;
+    const problem = this.#options.certificates.whyInvalid(socket);
     // The reasons begin with "its certificate". This message goes to the client itself, so it says "your".
-    const message = (revocationReason ?? describeCertificateError(String(socket.authorizationError))).replace(
-      /^its/,
-      'your',
-    );
-    return new KvdError('KVD_UNAUTHENTICATED', message);
+    return problem === null ? null : new KvdError('KVD_UNAUTHENTICATED', problem.replace(/^its/, 'your'));
   }
 
   /** Closes the connections that have not been passed to the HTTP server. */

@@ -9,6 +9,8 @@ export interface TlsSettings {
   readonly clients: 'optional' | 'required';
   /** Hosts that have a replica's rights besides the members' (peer-names.ts). Absent if there are none. */
   readonly peerNames?: readonly string[];
+  /** The clients under a CA that is not the cluster's own (client-names.ts). Absent if there are none. */
+  readonly clientNames?: readonly string[];
 }
 
 /** The TLS section of /v1/status. Times are in ISO 8601. */

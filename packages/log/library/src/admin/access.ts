@@ -17,7 +17,7 @@ import { pathOf } from './request.js';
 
 /**
  * - `anyone`: supervisors, which have no certificate.
- * - `client`: with TLS, any certificate of the cluster's CA, or none with `tlsClients: 'optional'`.
+ * - `client`: with TLS, a client's certificate, or none with `tlsClients: 'optional'`.
  * - `peer`: with TLS, a certificate that would be accepted from a replica.
  */
 export type Caller = 'anyone' | 'client' | 'peer';
@@ -44,6 +44,10 @@ export function checkAccess(
   if (!(socket instanceof TLSSocket)) return;
   const refusal = tlsPort?.certificateRefusalOf(socket);
   if (refusal) throw refusal;
+  const needsClient = caller === 'client' && rules.certificates?.settings.clients === 'required';
+  const unlisted =
+    needsClient && !rules.protectedMode.trusts(request) && rules.protectedMode.unlistedRefusalOf(socket);
+  if (unlisted) throw new KvdError('KVD_UNAUTHENTICATED', unlisted);
   const problem = caller === 'peer' ? rules.certificates?.whyNotReplica(socket, null) : null;
   if (problem)
     throw new KvdError(

@@ -2,12 +2,11 @@
  * What the option `clients` adds to the port of a log: it decides who may connect, accepts WebSockets and HTTP requests, and
  * tells the connected clients when the leader or the members change.
  *
- * A client is no peer. Beyond loopback it needs any certificate of the cluster's CA, which opens only these routes.
+ * A client is no peer. Beyond loopback it needs a client's certificate, which opens only these routes.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { TLSSocket } from 'node:tls';
 import {
   hostRefusalOf,
   isFromBrowser,
@@ -20,15 +19,9 @@ import {
 } from '@kvd/host';
 import type { Trace } from '@kvd/log-core';
 import type { MachineReplica } from '@kvd/machine';
-import {
-  certifiedNameOf,
-  CLIENT_FRAME_BYTES_MAX,
-  KvdError,
-  PROTOCOL_VERSION,
-  type Welcome,
-} from '@kvd/protocol';
+import { CLIENT_FRAME_BYTES_MAX, KvdError, PROTOCOL_VERSION, type Welcome } from '@kvd/protocol';
 import { encodeLogWelcome } from '@kvd/protocol/machine';
-import { CLOSE, LivenessCheck, peerCertificateOf, serverOptions, WebSocketServer } from '@kvd/socket';
+import { CLOSE, LivenessCheck, serverOptions, WebSocketServer } from '@kvd/socket';
 import { LogLimiter } from '@kvd/transport';
 import { pathOf } from '../admin/request.js';
 import { ConnectionQuota } from './admission.js';
@@ -172,15 +165,15 @@ export class ClientPort implements ConnectionHost {
     const refusal = known === undefined ? tls?.certificateRefusalOf(socket) : null;
     if (refusal) throw refusal;
     // A proxy may send the requests of many callers on one connection, so each is judged.
-    if (!this.#options.protectedMode.trusts(request))
+    const { protectedMode } = this.#options;
+    if (!protectedMode.trusts(request))
       throw new KvdError(
         'KVD_UNAUTHENTICATED',
-        "beyond loopback, and through a proxy, this replica requires a client's certificate; a server's must name a member, or a host in tlsPeerNames",
+        protectedMode.unlistedRefusalOf(socket) ??
+          "beyond loopback, and through a proxy, this replica requires a client's certificate",
       );
     if (known !== undefined) return known;
-    const certificate =
-      socket instanceof TLSSocket && socket.authorized ? peerCertificateOf(socket) : undefined;
-    const name = certificate === undefined ? null : certifiedNameOf(certificate);
+    const name = protectedMode.clientOf(socket)?.name ?? null;
     const owner = name ?? socket.remoteAddress ?? '';
     const { admission } = this.service;
     admission.connections.check(owner);

@@ -33,7 +33,7 @@ interface AuthorizerPorts {
   readonly isWitness: boolean;
   /** Matters while it is unknown whether authentication is enabled: without TLS, it is assumed to be disabled. */
   readonly hasTls: boolean;
-  readonly protectedMode: Pick<ProtectedMode, 'trusts'>;
+  readonly protectedMode: Pick<ProtectedMode, 'trusts' | 'unlistedRefusalOf'>;
   /** According to this replica's state. */
   readonly isAuthEnabled: () => boolean;
   readonly hasLeader: () => boolean;
@@ -85,8 +85,7 @@ const PROTECTED: Refusal = {
   code: 'KVD_UNAUTHENTICATED',
   message:
     `${REASON_TEXTS['protected-mode']}: while authentication is disabled, it serves other machines, also through a proxy, only if they have a ` +
-    "client certificate. A server's counts only if it names a member, or a host in --tls-peer-names. " +
-    'Create one with kvctl cert create --dir CA_DIRECTORY --client setup, and pass it to ' +
+    'client certificate. Create one with kvctl cert create --dir CA_DIRECTORY --client setup, and pass it to ' +
     'kvctl auth enable with --tls-cert and --tls-key; or start the replica with --insecure',
 };
 
@@ -150,15 +149,19 @@ export class Authorizer {
     sender?: Sender,
   ): Promise<Refusal | null> | null {
     if (requiredPermissions.length === 0) return null;
-    if (sender === undefined || this.#ports.protectedMode.trusts(sender))
-      return this.#check(requiredPermissions, token, null);
-    const admit = (refusal: Refusal | null): Refusal | null => {
-      if (refusal === null) this.#trackTokenConnection(sender.socket);
-      return refusal;
+    if (sender === undefined) return this.#check(requiredPermissions, token, null);
+    const { protectedMode } = this.#ports;
+    const isTrusted = protectedMode.trusts(sender);
+    const decide = (refusal: Refusal | null): Refusal | null => {
+      if (refusal === null && !isTrusted) this.#trackTokenConnection(sender.socket);
+      if (refusal?.code !== 'KVD_UNAUTHENTICATED' || token !== NO_TOKEN) return refusal;
+      const unlisted = protectedMode.unlistedRefusalOf(sender.socket);
+      const reason = refusal === PROTECTED ? REASON_TEXTS['protected-mode'] : refusal.message;
+      return unlisted === null ? refusal : { ...refusal, message: `${reason}; ${unlisted}` };
     };
-    const pendingRefusal = this.#check(requiredPermissions, token, PROTECTED);
-    if (pendingRefusal === null) admit(null);
-    return pendingRefusal?.then(admit) ?? null;
+    const pendingRefusal = this.#check(requiredPermissions, token, isTrusted ? null : PROTECTED);
+    if (pendingRefusal === null) decide(null);
+    return pendingRefusal?.then(decide) ?? null;
   }
 
   #trackTokenConnection(socket: Socket): void {

@@ -5,15 +5,8 @@
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import {
-  bearerOf,
-  certifiedNameOf,
-  datedCertificateIdOf,
-  isForServers,
-  NO_TOKEN,
-  type TokenId,
-} from '@kvd/store-protocol';
-import { type Certificates, isLocal } from '@kvd/host';
+import { bearerOf, datedCertificateIdOf, NO_TOKEN, type TokenId } from '@kvd/store-protocol';
+import { type Certificates, certifiedClientOf, isLocal } from '@kvd/host';
 import { peerCertificateOf } from '@kvd/socket';
 
 const certificateTokens = new WeakMap<TLSSocket, TokenId>();
@@ -43,9 +36,9 @@ export function certificateTokenOf(socket: Socket): TokenId {
 }
 
 function readToken(socket: TLSSocket): TokenId {
-  const certificate = socket.authorized ? peerCertificateOf(socket) : undefined;
-  if (certificate === undefined) return NO_TOKEN;
-  const client = isForServers(certificate) ? null : certifiedNameOf(certificate);
+  const certificate = peerCertificateOf(socket);
+  const client = certifiedClientOf(socket)?.name ?? null;
+  if (certificate === undefined || client === null) return NO_TOKEN;
   // The id includes the start of validity, so that a certificate older than a revocation of its name is rejected.
-  return client === null ? NO_TOKEN : datedCertificateIdOf(client, Date.parse(certificate.validFrom));
+  return datedCertificateIdOf(client, Date.parse(certificate.validFrom));
 }

@@ -69,6 +69,7 @@ export const OPTION_TABLE = {
     'tls-key',
     'tls-ca',
     'tls-peer-names',
+    'tls-client-names',
     'tls-crl',
     'tls',
     'tls-clients',
