@@ -428,9 +428,9 @@ findsWithWrongOutcome(
   'a replica takes its own outcome for agreed',
   /^archive|goes on after a wrong outcome|^false-alarm/,
   inState(({ outcomes }) =>
-    wrap(outcomes, 'record', (record) => (index, outcome) => {
-      record(index, outcome);
-      outcomes.agree(outcomes.votes, { first: index, end: index + 1 });
+    wrap(outcomes, 'record', (record) => (run) => {
+      record(run);
+      outcomes.agree(outcomes.votes, { first: run.firstIndex, end: run.firstIndex + run.count });
     }),
   ),
 );
@@ -438,9 +438,9 @@ finds(
   'a replay is not compared with the recorded outcomes',
   /goes on after a wrong outcome/,
   inState(({ outcomes }) => {
-    wrap(outcomes, 'record', (record) => (index, outcome) => {
-      outcomes.agreed.delete({ first: index, end: index + 1 });
-      record(index, outcome);
+    wrap(outcomes, 'record', (record) => (run) => {
+      outcomes.agreed.delete({ first: run.firstIndex, end: run.firstIndex + run.count });
+      record(run);
     });
   }),
   IN_MEMORY,

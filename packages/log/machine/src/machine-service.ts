@@ -145,9 +145,10 @@ export class MachineService implements MachineMode {
   resumeQueuedWork(): void {
     const { log, state } = this.deps;
     state.commands.trim(log.slots.deletingThrough, log.slots.durableChosenThrough);
-    this.agreement.pump();
-    // The leader's log does not show that its last slot is chosen, and a machine with its own storage applies no command again.
-    if (log.leadership.isLeading || state.driver.hasOwnStorage) this.flushJournal();
+    const { hasDecidedAlone } = this.agreement;
+    if (hasDecidedAlone) this.agreement.decideAlone();
+    // No peer has the only voter's outcomes, and a machine with its own storage computes none again. Others write on each tick.
+    if (hasDecidedAlone || state.driver.hasOwnStorage) this.flushJournal();
     this.submitter.pump();
     this.clients.pump();
     this.reader.pump();

@@ -30,7 +30,7 @@ import { type AppliedSlot, PAGE_SLOTS, withOutcomesFrom, withoutOutcomesAfter } 
 import { type IndexRange, through } from '../outcomes/index-set.js';
 import type { Head } from '../state/metadata.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
-import { OutcomeTable } from '../outcomes/outcome-runs.js';
+import { OutcomeTable, REJECTION_BYTES_MAX } from '../outcomes/outcome-runs.js';
 
 /** A page ends when it has PAGE_SLOTS slots, or its commands or its rejections have this many bytes. */
 const PAGE_BYTES = 1024 * 1024;
@@ -275,8 +275,9 @@ export class CommandIndex {
   }
 
   /** The agreed outcomes of a first part of the range, which ends before `end`. @throws if the disk fails */
-  async outcomesIn(range: IndexRange): Promise<{ readonly outcomes: OutcomeTable; readonly end: number }> {
+  async outcomesIn(wanted: IndexRange): Promise<{ readonly outcomes: OutcomeTable; readonly end: number }> {
     const { agreed } = this.ledger;
+    const range = agreed.limit(wanted, REJECTION_BYTES_MAX);
     const [absent] = agreed.known.absentIn(range);
     const slots =
       absent === undefined || absent.first > this.storedThrough.index

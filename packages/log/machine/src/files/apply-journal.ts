@@ -4,23 +4,26 @@
  *     outcomes-N   the outcomes of commands with an id, for a machine with storage of its own, which a start does not apply again
  *     applied-N    the agreed outcomes and this replica's votes (outcome-ledger.ts), and which slots were applied before the log on
  *                  disk had them as chosen
+ *     disputed-1   a vote that differs from another replica's
  *
  * A write costs more than applying a small slot, so the blocks of `applied-N` wait in memory for flush().
  *
- * The files are not synced. That a command is applied once never depends on them, because that follows from the log. What is
+ * Only the last file is synced. That a command is applied once never depends on them, because that follows from the log. What is
  * missing here is unknown, and is requested from the peers (outcome-finder.ts, outcome-agreement.ts).
  */
 import { checksumOfValue, valueCodec } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { bin, type Decoded, decodeAs, encodeAs, PAGE_BYTES_MAX, record, uint } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
-import type { BlockContent } from '@kvd/storage';
+import { type BlockContent, encodeBlocks } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
+import { writeFile } from './whole-files.js';
 import { JournalFiles } from './journal-files.js';
 import { ALL } from '../outcomes/index-set.js';
 import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec } from '../outcomes/outcome-runs.js';
 
 export const APPLIED_PREFIX = 'applied-';
+export const DISPUTED_PREFIX = 'disputed-';
 const KIND = { outcome: 1, chosen: 2, agreed: 3, value: 4, votes: 5 } as const;
 const outcomeCodec = record('outcome', { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) });
 const chosenCodec = record('chosen', { slot: uint('slot'), checksum: uint('checksum') });
@@ -35,6 +38,7 @@ export class JournalContents {
   readonly idOutcomes = new Map<number, Uint8Array>();
   readonly agreed = new OutcomeTable();
   readonly votes = new OutcomeTable();
+  disputedIndex: number | null = null;
   /** Chosen values. Of one that the log had as a vote, there is only the checksum. */
   readonly chosen = new Map<Slot, Value | number>();
 }
@@ -53,7 +57,7 @@ export class ApplyJournal {
   private unwrittenAgreed: OutcomeRun[] = [];
   private unwrittenVotes: OutcomeRun[] = [];
 
-  constructor(files: MachineFiles) {
+  constructor(private readonly files: MachineFiles) {
     this.outcomeFiles = new JournalFiles(files, 'outcomes-');
     this.appliedFiles = new JournalFiles(files, APPLIED_PREFIX);
   }
@@ -64,6 +68,10 @@ export class ApplyJournal {
     await this.outcomeFiles.recover(({ body }) => {
       const { index, outcome } = decodeAs(outcomeCodec, body, 'outcome');
       idOutcomes.set(index, outcome);
+    });
+    await new JournalFiles(this.files, DISPUTED_PREFIX).recover(({ body }) => {
+      votes.add(decodeAs(runsCodec, body, 'runs'));
+      this.recovered.disputedIndex = votes.known.head?.first ?? null;
     });
     await this.appliedFiles.recover(({ kind, body }) => {
       if (kind === KIND.votes) votes.add(decodeAs(runsCodec, body, 'runs'));
@@ -101,14 +109,21 @@ export class ApplyJournal {
     for (const run of runs) this.unwrittenVotes.push(run);
   }
 
+  saveDisputed(votes: readonly OutcomeRun[]): Promise<void> {
+    const name = `${DISPUTED_PREFIX}1`;
+    if (votes.length === 0) return this.files.remove(name);
+    return writeFile(this.files, name, [encodeBlocks([...blocksOf(KIND.votes, votes)])]);
+  }
+
   /** Returns true if it has written, which takes one system call. The log on disk records the slots through `chosenThrough` as chosen by now. */
   flush(chosenThrough: Slot = 0): boolean {
     if (this.unwrittenSlots.length + this.unwrittenAgreed.length + this.unwrittenVotes.length === 0)
       return false;
-    const blocks: BlockContent[] = this.unwrittenSlots
-      .filter(({ slot }) => slot > chosenThrough)
-      .map((each) => ({ kind: KIND.chosen, body: encodeAs(chosenCodec, each) }));
-    blocks.push(...blocksOf(KIND.agreed, this.unwrittenAgreed), ...blocksOf(KIND.votes, this.unwrittenVotes));
+    const blocks: BlockContent[] = [];
+    for (const each of this.unwrittenSlots)
+      if (each.slot > chosenThrough) blocks.push({ kind: KIND.chosen, body: encodeAs(chosenCodec, each) });
+    if (this.unwrittenAgreed.length > 0) blocks.push(...blocksOf(KIND.agreed, this.unwrittenAgreed));
+    if (this.unwrittenVotes.length > 0) blocks.push(...blocksOf(KIND.votes, this.unwrittenVotes));
     this.unwrittenSlots = [];
     this.unwrittenAgreed = [];
     this.unwrittenVotes = [];

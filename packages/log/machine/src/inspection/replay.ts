@@ -7,7 +7,7 @@ import { entryOf } from '../calls/entry-reader.js';
 import type { Machine, SnapshotChunks } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { BACKUP_MAGIC, readBackup } from '../recovery/backup-format.js';
-import { writeFile } from '../recovery/new-cluster.js';
+import { writeFile } from '../files/whole-files.js';
 import { createOfflineApplier } from '../recovery/offline-applier.js';
 import { inBlocks, MachineDriver } from '../driver/machine-driver.js';
 import type { Metadata } from '../state/metadata.js';

@@ -6,6 +6,7 @@ export interface IndexRange {
   readonly end: number;
 }
 
+export const at = (index: number): IndexRange => ({ first: index, end: index + 1 });
 export const from = (first: number): IndexRange => ({ first, end: Number.POSITIVE_INFINITY });
 export const through = (last: number): IndexRange => ({ first: 0, end: last + 1 });
 export const ALL = from(0);
@@ -28,6 +29,11 @@ export class IndexSet {
   /** One more than the highest index, or 0. */
   get end(): number {
     return this.ranges.at(-1)?.end ?? 0;
+  }
+
+  /** The lowest range. */
+  get head(): IndexRange | undefined {
+    return this.ranges[0];
   }
 
   has(index: number): boolean {

@@ -4,24 +4,23 @@
  * On every tick, a voter announces its new votes. That decides nearly all commands. For the others, and for commands of which
  * this replica has no outcome, it asks its peers. A difference goes to the log as a divergence (S12).
  *
- * Below the capability `agreed-outcomes`, a replica's own vote decides, because the previous release does not vote.
+ * A vote is counted when it is announced, and again only when something arrives about it, or the voters change.
  */
 import type { LogHandle } from '@kvd/log-core';
 import { type Identity, majorityOf, type Member, type ReplicaId } from '@kvd/paxos';
 import { supports } from '@kvd/protocol';
 import type { Message } from '../wire.js';
-import { ALL, from, type IndexRange, IndexSet, through } from './index-set.js';
+import { ALL, at, from, type IndexRange, IndexSet, through } from './index-set.js';
 import type { MachineState } from '../state/machine-state.js';
-import { OutcomeTable } from './outcome-runs.js';
-import { tally, type Voter } from './outcome-voting.js';
+import { OutcomeTable, rangeOf, REJECTION_BYTES_MAX } from './outcome-runs.js';
+import { type Difference, tally, type Voter } from './outcome-voting.js';
 import { PeerInquiry } from '../peer-inquiry.js';
 
 /** Snapshots, archivers and close() wait this long after a command for its outcome to be agreed. After half of it, the peers are asked. */
 const AGREEMENT_MS = 600;
 const RETRY_MS = 500;
-const RECOUNT_MS = 1_000;
-/** The most bytes of rejections in one list of a message. Beyond that size, votes on truncated commands are also dropped. */
-const REJECTION_BYTES_MAX = 512 * 1024;
+/** The memory for the open votes of each voter. It holds those of 60 million commands. Beyond that, the oldest become abstentions. */
+const VOTES_MEMORY_BYTES_MAX = 16 * 1024 * 1024;
 
 interface PeerVotes extends Voter {
   readonly answered: IndexSet;
@@ -39,12 +38,20 @@ interface Waiter {
   readonly resolve: () => void;
 }
 
+const ABSENT: Voter = { votes: new OutcomeTable(), answered: new IndexSet(), isCopy: false };
+
 export class OutcomeAgreement {
+  /** True if this replica was the only voter at the last count. */
+  hasDecidedAlone = true;
   private readonly peers = new Map<ReplicaId, PeerVotes>();
   private searches: Search[] = [];
   private waiters: Waiter[] = [];
   /** The last command at each of the ticks of the last AGREEMENT_MS, the oldest first. */
   private readonly recentIndexes = [0];
+  /** The commands about which something has changed since they were last counted. */
+  private readonly changed = new IndexSet();
+  /** Who has voted, and which of them were copies, at the last count. */
+  private electorate = '';
   private contestedIndex: number | null = null;
   private ticks = 0;
   private isClosed = false;
@@ -52,7 +59,9 @@ export class OutcomeAgreement {
   constructor(
     private readonly log: LogHandle,
     private readonly state: MachineState,
-  ) {}
+  ) {
+    this.setContested(state.outcomes.disputedIndex);
+  }
 
   /** True unless the outcome of this command, or of an earlier one, may be agreed in a moment. */
   isSettled(index: number): boolean {
@@ -84,29 +93,22 @@ export class OutcomeAgreement {
     );
   }
 
-  /** Called in each pass of the main loop. A replica that starts must not serve a state that was overruled. */
-  pump(): void {
-    if (this.decidesAlone || !this.log.trust.isConfirmed) this.count();
-    if (this.waiters.length === 0) return;
-    for (const waiter of this.waiters.splice(0)) {
-      if (this.isClosed || waiter.isDone()) waiter.resolve();
-      else this.waiters.push(waiter);
-    }
+  /** The only voter need not wait for a tick. */
+  decideAlone(): void {
+    if (this.state.outcomes.uncounted > this.state.index) return;
+    this.count();
+    this.checkWaiters();
   }
 
   tick(): void {
     const { recentIndexes, state } = this;
     this.ticks += 1;
     if (recentIndexes.push(state.index) > this.log.toTicks(AGREEMENT_MS) + 1) recentIndexes.shift();
-    if (state.outcomes.votes.rejectionBytes > REJECTION_BYTES_MAX)
-      state.outcomes.votes.delete(
-        through(Math.min(state.commands.firstIndex - 1, recentIndexes[0] as number)),
-      );
-    const { unannounced } = state.outcomes;
     this.announce();
-    // Older votes may be many, and only a change of the members decides them without a message.
-    this.count(this.ticks % this.log.toTicks(RECOUNT_MS) === 0 ? 0 : unannounced);
+    this.count();
+    this.freeMemory();
     this.ask();
+    this.checkWaiters();
   }
 
   /** The peers get the last votes, which they may need for their own directories. */
@@ -114,15 +116,18 @@ export class OutcomeAgreement {
     this.isClosed = true;
     this.announce();
     this.count();
-    this.pump();
+    this.checkWaiters();
   }
 
   onVotes(sender: Identity, { isCopy, votes }: Message<'votes'>): void {
     // A replica that lags would only collect them.
     const isEarly = (votes[0]?.firstIndex ?? 0) > this.state.index && this.log.serving.isFarBehind;
     const peer = isEarly ? null : this.votesOf(sender, isCopy);
-    peer?.votes.add(votes);
-    this.count(votes[0]?.firstIndex);
+    if (peer === null) return;
+    peer.votes.add(votes);
+    for (const run of votes) this.changed.add(rangeOf(run));
+    this.count();
+    this.checkWaiters();
   }
 
   onQuery(sender: Identity, query: Message<'votes-query'>): void {
@@ -144,7 +149,9 @@ export class OutcomeAgreement {
       });
     };
     // After a failure, the peer asks again.
-    void state.commands.outcomesIn(range).then(reply, () => undefined);
+    void state.commands
+      .outcomesIn(state.outcomes.votes.limit(range, REJECTION_BYTES_MAX))
+      .then(reply, () => undefined);
   }
 
   onReply(sender: Identity, reply: Message<'votes-reply'>): void {
@@ -159,12 +166,14 @@ export class OutcomeAgreement {
       peer?.votes.delete(range);
       peer?.votes.fillFrom(votes, range);
       peer?.answered.add(range);
+      this.changed.add(range);
       search.isUndecided ||= outcomes.missing
         .rangesIn(range)
         .some((each) => votes.known.rangesIn(each).length > 0);
       search.inquiry.onAnswer(sender.replicaId, reply);
     }
-    this.count(reply.first);
+    this.count();
+    this.checkWaiters();
   }
 
   private get voters(): readonly Member[] {
@@ -174,6 +183,7 @@ export class OutcomeAgreement {
   private get decidesAlone(): boolean {
     const { cluster, identity } = this.log;
     if (cluster.members.length === 0) return false;
+    // The history from before that capability was recorded without a vote.
     if (!supports(cluster.version, 'agreed-outcomes')) return true;
     return cluster.members.every(
       ({ role, incarnation }) => (role === 'voter') === (incarnation === identity.incarnation),
@@ -210,41 +220,98 @@ export class OutcomeAgreement {
         log.peers.send<Message>(replicaId, { type: 'votes', isCopy: log.trust.isCopy, votes });
   }
 
-  /** Decides the votes from this index on. */
-  private count(first = 0): void {
-    const { log, state, decidesAlone } = this;
+  /** Decides the votes about which something has changed. A large backlog takes several calls. */
+  private count(): void {
+    const { log, state, changed } = this;
     const { outcomes } = state;
-    if (outcomes.votes.known.end === 0 && this.contestedIndex === null) return;
+    const { votes } = outcomes;
+    if (outcomes.disputedIndex === null) this.setContested(null);
+    if (votes.known.end === 0 && outcomes.disputedIndex === null) return changed.delete(ALL);
     if (state.isRestoring || log.state.isReceivingSnapshot || log.trust.refusal !== null) return;
-    const own: Voter = { votes: outcomes.votes, answered: null, isCopy: log.trust.isCopy && !decidesAlone };
-    const absent: Voter = { votes: new OutcomeTable(), answered: new IndexSet(), isCopy: false };
-    const voters = this.voters.map(({ replicaId }) =>
-      replicaId === log.identity.replicaId ? own : (this.peers.get(replicaId) ?? absent),
-    );
+    const voters = this.currentVoters();
     // A vote is announced before it ends, because the peers need it too.
     const end = Math.min(
       state.index + 1,
-      decidesAlone || !this.mayCompare ? Number.POSITIVE_INFINITY : outcomes.unannounced,
+      this.hasDecidedAlone || !this.mayCompare ? Number.POSITIVE_INFINITY : outcomes.unannounced,
     );
-    const range = { first: this.contestedIndex === null ? first : 0, end };
-    const counted = decidesAlone ? [own] : voters.length === 0 ? [absent] : voters;
-    const { agreed, confirmed, difference } = tally(outcomes.votes, range, outcomes.agreed, counted);
-    outcomes.agree(agreed, range, confirmed);
-    for (const decided of outcomes.votes.known.absentIn(through(state.index)))
-      for (const peer of this.peers.values()) {
-        peer.votes.delete(decided);
-        peer.answered.delete(decided);
+    changed.add({ first: outcomes.uncounted, end });
+    outcomes.uncounted = end;
+    const { disputedIndex } = outcomes;
+    const differences: Difference[] = [];
+    const decide = (range: IndexRange): void => {
+      const { agreed, confirmed, difference } = tally(votes, range, outcomes.agreed, voters);
+      if (agreed.length > 0) outcomes.agree(new OutcomeTable(agreed), range, confirmed);
+      if (difference !== null) differences.push(difference);
+    };
+    if (disputedIndex !== null && disputedIndex < end) decide(at(disputedIndex));
+    const stop = votes.limit({ first: changed.head?.first ?? end, end }, REJECTION_BYTES_MAX).end;
+    for (const range of changed.rangesIn(through(stop - 1))) decide(range);
+    changed.delete(through(stop - 1));
+    changed.delete(from(end));
+    if (!this.isClosed) this.report(differences);
+  }
+
+  /** All votes must be counted again if the voters have changed. */
+  private currentVoters(): readonly Voter[] {
+    const { log, decidesAlone } = this;
+    const { votes } = this.state.outcomes;
+    const own: Voter = { votes, answered: null, isCopy: log.trust.isCopy && !decidesAlone };
+    const members = decidesAlone ? [log.identity] : this.voters;
+    const voters = members.map(({ replicaId }) =>
+      replicaId === log.identity.replicaId ? own : (this.peers.get(replicaId) ?? ABSENT),
+    );
+    const electorate = members.map(({ replicaId }, at) => `${replicaId} ${voters[at]?.isCopy}`).join();
+    if (electorate !== this.electorate) this.changed.add(ALL);
+    this.electorate = electorate;
+    this.hasDecidedAlone = decidesAlone;
+    return voters.length === 0 ? [ABSENT] : voters;
+  }
+
+  /** A dispute ends only when the vote is confirmed, and not when the other side leaves or forgets. */
+  private report(differences: readonly Difference[]): void {
+    const { outcomes, index } = this.state;
+    const earlier = outcomes.disputedIndex;
+    const verdict =
+      differences.find(({ type }) => type === 'overruled') ??
+      differences.find(({ type }) => type === 'split');
+    const isOpen = earlier !== null && (earlier > index || outcomes.votes.known.has(earlier));
+    if (earlier === null && differences.length === 0) return;
+    // Only one difference is remembered, so the next must be found before anything is served.
+    const next = (): number | null =>
+      [outcomes.agreed, ...[...this.peers.values()].map(({ votes }) => votes)]
+        .map((table) => outcomes.votes.differencesFrom(table, through(index))[0])
+        .find((each) => each !== undefined) ?? null;
+    outcomes.setDisputed(isOpen ? earlier : (differences[0]?.index ?? next()));
+    this.setContested(verdict === undefined ? outcomes.disputedIndex : null);
+    if (verdict !== undefined) this.log.state.onDiverged(verdict.index, verdict.type === 'split');
+  }
+
+  private setContested(index: number | null): void {
+    if (index !== this.contestedIndex) this.log.state.onContested(index);
+    this.contestedIndex = index;
+  }
+
+  /** Peers' votes matter only while this replica has, or will have, an open vote. */
+  private freeMemory(): void {
+    const { outcomes, index, commands } = this.state;
+    const { votes } = outcomes;
+    if (outcomes.disputedIndex === null) {
+      if (votes.rejectionBytes > REJECTION_BYTES_MAX)
+        votes.delete(through(Math.min(commands.firstIndex - 1, this.recentIndexes[0] as number)));
+      votes.shrink(VOTES_MEMORY_BYTES_MAX);
+    }
+    const decided = votes.known.absentIn(through(index));
+    for (const peer of this.peers.values())
+      for (const range of [...decided, peer.votes.shrink(VOTES_MEMORY_BYTES_MAX)]) {
+        peer.votes.delete(range);
+        peer.answered.delete(range);
       }
-    if (this.isClosed) return;
-    this.contestedIndex = difference?.type === 'contested' ? difference.index : null;
-    log.state.onContested(this.contestedIndex);
-    if (difference !== null && difference.type !== 'contested')
-      log.state.onDiverged(difference.index, difference.type === 'split');
   }
 
   /** Keeps one inquiry going for each command that has no agreed outcome, unless announcements may still decide it. */
   private ask(): void {
     const { votes, missing } = this.state.outcomes;
+    if (votes.known.end + missing.end + this.searches.length === 0) return;
     if (this.decidesAlone && this.voters.length === 1) missing.delete(ALL);
     const open = new IndexSet();
     const staleThrough = this.recentIndexes.at(-1 - this.log.toTicks(AGREEMENT_MS / 2)) ?? 0;
@@ -280,13 +347,21 @@ export class OutcomeAgreement {
         this.state.outcomes.missing.delete(range);
         open.delete(range);
       }
-    if (inquiry.isExhausted || search.isUndecided || this.contestedIndex !== null) inquiry.repeat();
+    if (inquiry.isExhausted || search.isUndecided || this.state.outcomes.disputedIndex !== null)
+      inquiry.repeat();
     search.isUndecided = false;
     return true;
   }
 
   private searchesIn({ first, end }: IndexRange): readonly Search[] {
     return this.searches.filter(({ inquiry: { range } }) => range.first < end && first < range.end);
+  }
+
+  private checkWaiters(): void {
+    for (const waiter of this.waiters.splice(0)) {
+      if (this.isClosed || waiter.isDone()) waiter.resolve();
+      else this.waiters.push(waiter);
+    }
   }
 
   private until(isDone: () => boolean): Promise<void> {

@@ -9,12 +9,18 @@
  * Why: the replica has applied that command before, so the program has changed. A repair would hide that until all have it.
  *
  * Persists: both tables, in the journal, which is not synced. A lost vote is an abstention, and a lost agreed outcome is
- *   requested from the peers.
+ *   requested from the peers. Only a vote that is known to differ from another outcome is synced.
  */
-import type { ApplyJournal } from '../files/apply-journal.js';
-import { ALL, from, type IndexRange, IndexSet, through } from './index-set.js';
+import type { ApplyJournal, JournalPosition } from '../files/apply-journal.js';
+import { ALL, at, from, type IndexRange, IndexSet, through } from './index-set.js';
 import { MachineError } from '../driver/machine-driver.js';
-import { OutcomeTable, rangeOf, type RecordedOutcome } from './outcome-runs.js';
+import {
+  type OutcomeRun,
+  OutcomeTable,
+  rangeOf,
+  type RecordedOutcome,
+  REJECTION_BYTES_MAX,
+} from './outcome-runs.js';
 
 /** Outcomes that are in the index stay here too, up to this size. A lagging peer may ask for them after the log is truncated. */
 const CACHED_BYTES = 1024 * 1024;
@@ -29,7 +35,12 @@ export class OutcomeLedger {
   readonly missing = new IndexSet();
   /** The peers have been told of the votes before this index. */
   unannounced = 0;
+  /** The votes before this index have been offered for a count. */
+  uncounted = 0;
+  /** A vote that is known to differ from another outcome, until it is confirmed or the state is replaced. */
+  disputedIndex: number | null = null;
   private unjournaled = 0;
+  private savingDispute = Promise.resolve();
 
   constructor(
     private readonly journal: ApplyJournal,
@@ -38,25 +49,44 @@ export class OutcomeLedger {
   ) {}
 
   async recover(): Promise<void> {
-    const { agreed, votes } = await this.journal.recover();
+    const { agreed, votes, disputedIndex } = await this.journal.recover();
     this.agreed.add(agreed.runsIn(ALL));
     this.votes.add(votes.runsIn(ALL));
     for (const range of agreed.known.rangesIn(ALL)) this.unfiled.add(range);
     this.unjournaled = votes.known.end;
+    this.disputedIndex = votes.differencesFrom(agreed, ALL)[0] ?? disputedIndex;
   }
 
-  /** `outcome` is undefined for a command that the machine already had. @throws MachineError */
-  record(index: number, outcome: RecordedOutcome | undefined): void {
-    const agreed = this.agreed.get(index);
-    const range = { first: index, end: index + 1 };
-    if (outcome === undefined) {
-      if (agreed === undefined && !this.votes.known.has(index)) this.missing.add(range);
-      return;
-    }
-    this.votes.set(range, outcome);
-    this.unannounced = Math.min(this.unannounced, index);
-    this.unjournaled = Math.min(this.unjournaled, index);
-    if (agreed !== undefined && agreed.isRejected !== outcome.isRejected) throw contradiction(index, outcome);
+  /** Takes the outcomes that the machine has just produced. @throws MachineError */
+  record(run: OutcomeRun): void {
+    const { firstIndex } = run;
+    this.votes.add([run]);
+    this.unannounced = Math.min(this.unannounced, firstIndex);
+    this.uncounted = Math.min(this.uncounted, firstIndex);
+    this.unjournaled = Math.min(this.unjournaled, firstIndex);
+    if (firstIndex >= this.agreed.known.end) return;
+    const [index] = this.votes.differencesFrom(this.agreed, rangeOf(run));
+    if (index !== undefined) throw contradiction(index, this.votes.get(index) as RecordedOutcome);
+  }
+
+  /** Called for a command that the machine already had. */
+  recordMissing(index: number): void {
+    if (!this.agreed.known.has(index) && !this.votes.known.has(index)) this.missing.add(at(index));
+  }
+
+  /** If the disk fails, this process goes on by what it has in memory. */
+  setDisputed(index: number | null): void {
+    if (index === this.disputedIndex) return;
+    this.disputedIndex = index;
+    const runs = index === null ? [] : this.votes.runsIn(at(index));
+    this.savingDispute = this.savingDispute
+      .then(() => this.journal.saveDisputed(runs))
+      .catch(() => undefined);
+  }
+
+  /** Resolves when nothing is being written. */
+  get idle(): Promise<void> {
+    return this.savingDispute;
   }
 
   /** Takes those of the range's outcomes that are new here, and ends the votes that they confirm. */
@@ -75,20 +105,32 @@ export class OutcomeLedger {
 
   /** Returns true if it has written, which takes one system call. The log on disk has the slots through `chosenThrough` as chosen. */
   flush(chosenThrough = 0): boolean {
-    if (this.hasOwnStorage) this.journal.appendVotes(this.votes.runsIn(from(this.unjournaled)));
-    this.unjournaled = Number.POSITIVE_INFINITY;
+    if (this.hasOwnStorage) this.journalVotes();
     return this.journal.flush(chosenThrough);
   }
 
-  /** Begins a journal with all that the index will lack once it has the commands through this one. */
-  rotate(index: number): ReturnType<ApplyJournal['rotate']> {
+  /**
+   * Begins a journal with all that the index will lack once it has the commands through this one. While many votes are open, the
+   * earlier files are kept instead, or each snapshot of a long outage would take longer than the one before.
+   */
+  rotate(index: number): JournalPosition {
     const position = this.journal.rotate();
-    this.journal.appendAgreed(
-      this.unfiled.rangesIn(from(index + 1)).flatMap((range) => this.agreed.runsIn(range)),
-    );
-    this.journal.appendVotes(this.votes.runsIn(ALL));
+    const keepsFiles = this.votes.rejectionBytes > REJECTION_BYTES_MAX;
+    if (!keepsFiles) {
+      this.journal.appendAgreed(
+        this.unfiled.rangesIn(from(index + 1)).flatMap((range) => this.agreed.runsIn(range)),
+      );
+      this.unjournaled = 0;
+    }
+    this.journalVotes();
     this.journal.flush();
-    return position;
+    return keepsFiles ? { ...position, applied: 0 } : position;
+  }
+
+  private journalVotes(): void {
+    if (this.unjournaled === Number.POSITIVE_INFINITY) return;
+    this.journal.appendVotes(this.votes.runsIn(from(this.unjournaled)));
+    this.unjournaled = Number.POSITIVE_INFINITY;
   }
 
   onFiled(range: IndexRange): void {
@@ -105,13 +147,14 @@ export class OutcomeLedger {
   }
 
   /** Discards all votes of a machine that has diverged, and the agreed outcomes after this index. */
-  discard(trustedThrough: number): Promise<void> {
+  async discard(trustedThrough: number): Promise<void> {
     for (const range of this.votes.known.rangesIn(through(trustedThrough)))
       for (const absent of this.agreed.known.absentIn(range)) this.missing.add(absent);
     this.votes.delete(ALL);
     this.forgetAfter(trustedThrough);
     this.journal.forgetRecovered();
-    return this.journal.removeBefore(this.rotate(0));
+    this.setDisputed(null);
+    await Promise.all([this.journal.removeBefore(this.rotate(0)), this.idle]);
   }
 }
 

@@ -4,12 +4,14 @@
  */
 import { bin, type Decoded, list, record, uint } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
-import { type IndexRange, IndexSet, search } from './index-set.js';
+import { at, type IndexRange, IndexSet, search } from './index-set.js';
 
 /** The lengths of lists and blocks are limited only by the size of their file. */
 export const UNLIMITED = 2 ** 32 - 1;
 /** The most that the offset of a rejected command and the header of its Rejection take when they are encoded. */
-const OVERHEAD_BYTES = 16;
+export const OVERHEAD_BYTES = 16;
+/** The most bytes of rejections in one list of a message, and in one step of work. */
+export const REJECTION_BYTES_MAX = 512 * 1024;
 
 const runCodec = record('run', {
   firstIndex: uint('index'),
@@ -30,15 +32,12 @@ export type OutcomeRun = Decoded<typeof runCodec>;
 export type RecordedOutcome =
   { readonly isRejected: false } | { readonly isRejected: true; readonly rejection: Uint8Array | null };
 
-export const ACCEPTED: RecordedOutcome = { isRejected: false };
+const ACCEPTED: RecordedOutcome = { isRejected: false };
 
 export const rangeOf = ({ firstIndex, count }: OutcomeRun): IndexRange => ({
   first: firstIndex,
   end: firstIndex + count,
 });
-
-/** About how many bytes a rejected command adds to a run. */
-export const bytesOf = (rejection: Uint8Array | null): number => OVERHEAD_BYTES + (rejection?.length ?? 0);
 
 export function rejectionBytesOf(runs: readonly OutcomeRun[]): number {
   let bytes = 0;
@@ -49,18 +48,29 @@ export function rejectionBytesOf(runs: readonly OutcomeRun[]): number {
   return bytes;
 }
 
-interface RejectedCommand {
-  readonly index: number;
-  readonly rejection: Uint8Array | null;
+/** The rejected commands among PAGE_COMMANDS consecutive ones, as a bitmap. */
+interface Page {
+  readonly first: number;
+  readonly bits: Uint8Array;
+  /** The encoded Rejections, by index. */
+  readonly rejections: Map<number, Uint8Array>;
+  count: number;
 }
 
-/** Finds outcomes by index. Its size and the cost of its methods grow with the rejected commands only. */
+const PAGE_COMMANDS = 4096;
+/** What a page, and a Rejection besides its bytes, take in memory. */
+const PAGE_MEMORY_BYTES = 1024;
+const REJECTION_MEMORY_BYTES = 128;
+
+/** Finds outcomes by index. Accepted commands take no memory, and the cost of a method does not grow with the rest of the table. */
 export class OutcomeTable {
   /** The commands that have an outcome here. Only this class changes it. */
   readonly known = new IndexSet();
+  /** About how many bytes its runs have when they are encoded. */
   rejectionBytes = 0;
-  /** Ascending. */
-  private readonly rejected: RejectedCommand[] = [];
+  private memoryBytes = 0;
+  /** Ascending. Each has a rejected command. */
+  private readonly pages: Page[] = [];
 
   /** Where runs overlap, the later one counts. */
   constructor(runs: readonly OutcomeRun[] = []) {
@@ -70,32 +80,31 @@ export class OutcomeTable {
   /** Undefined if the outcome is unknown. */
   get(index: number): RecordedOutcome | undefined {
     if (!this.known.has(index)) return undefined;
-    const found = this.rejected[this.positionOf(index)];
-    return found?.index === index ? { isRejected: true, rejection: found.rejection } : ACCEPTED;
-  }
-
-  /** Gives all commands of the range this outcome. */
-  set(range: IndexRange, outcome: RecordedOutcome): void {
-    const rejected: RejectedCommand[] = [];
-    if (outcome.isRejected)
-      for (let index = range.first; index < range.end; index += 1)
-        rejected.push({ index, rejection: outcome.rejection });
-    this.replace(range, rejected);
+    const page = this.pages[this.positionOf(index)];
+    if (page === undefined || rejectedIn(page, at(index)).length === 0) return ACCEPTED;
+    return { isRejected: true, rejection: page.rejections.get(index) ?? null };
   }
 
   add(runs: readonly OutcomeRun[]): void {
-    for (const run of runs) {
-      // A view would keep all of its buffer in memory.
-      const rejections = new Map(
-        run.rejections.map(({ offset, outcome }) => [offset, new Uint8Array(outcome)]),
-      );
-      this.replace(
-        rangeOf(run),
-        run.rejected.map((offset) => ({
-          index: run.firstIndex + offset,
-          rejection: rejections.get(offset) ?? null,
-        })),
-      );
+    for (const { firstIndex, count, rejected, rejections } of runs) {
+      const range = { first: firstIndex, end: firstIndex + count };
+      if (firstIndex < this.known.end) this.delete(range);
+      this.known.add(range);
+      let page: Page | undefined;
+      for (const offset of rejected) {
+        const index = firstIndex + offset;
+        if (page === undefined || index >= page.first + PAGE_COMMANDS) page = this.pageOf(index);
+        const bit = index - page.first;
+        page.bits[bit >> 3] = (page.bits[bit >> 3] as number) | (1 << (bit & 7));
+        page.count += 1;
+      }
+      this.rejectionBytes += OVERHEAD_BYTES * rejected.length;
+      for (const { offset, outcome } of rejections) {
+        // A view would keep all of its buffer in memory.
+        this.pageOf(firstIndex + offset).rejections.set(firstIndex + offset, new Uint8Array(outcome));
+        this.rejectionBytes += outcome.length;
+        this.memoryBytes += REJECTION_MEMORY_BYTES + outcome.length;
+      }
     }
   }
 
@@ -108,59 +117,126 @@ export class OutcomeTable {
 
   delete(range: IndexRange): void {
     this.known.delete(range);
-    const start = this.positionOf(range.first);
-    for (const { rejection } of this.rejected.splice(start, this.positionOf(range.end) - start))
-      this.rejectionBytes -= bytesOf(rejection);
+    const pages = this.pagesIn(range);
+    for (const page of pages) {
+      const rejected = rejectedIn(page, range);
+      for (const index of rejected) {
+        const bit = index - page.first;
+        page.bits[bit >> 3] = (page.bits[bit >> 3] as number) & ~(1 << (bit & 7));
+        if (page.rejections.size > 0) this.deleteRejection(page, index);
+      }
+      page.count -= rejected.length;
+      this.rejectionBytes -= OVERHEAD_BYTES * rejected.length;
+    }
+    const kept = pages.filter(({ count }) => count > 0);
+    if (kept.length === pages.length) return;
+    this.pages.splice(this.positionOf(range.first), pages.length, ...kept);
+    this.memoryBytes -= PAGE_MEMORY_BYTES * (pages.length - kept.length);
+  }
+
+  /**
+   * Frees a quarter of the memory once the table takes more than this. It gives up the oldest Rejections, and only then the
+   * oldest outcomes. Returns the range whose outcomes it has deleted.
+   */
+  shrink(memoryBytesMax: number): IndexRange {
+    const deleted = { first: 0, end: 0 };
+    if (this.memoryBytes <= memoryBytesMax) return deleted;
+    const excessBytes = (): number => this.memoryBytes - 0.75 * memoryBytesMax;
+    for (const page of this.pages)
+      if (excessBytes() > 0) for (const index of page.rejections.keys()) this.deleteRejection(page, index);
+    const last = this.pages[Math.ceil(excessBytes() / PAGE_MEMORY_BYTES) - 1];
+    if (last !== undefined) deleted.end = last.first + PAGE_COMMANDS;
+    this.delete(deleted);
+    return deleted;
   }
 
   runsIn(range: IndexRange): readonly OutcomeRun[] {
-    return this.known.rangesIn(range).map(({ first, end }) => {
-      const rejected = this.rejectedIn({ first, end });
-      return {
-        firstIndex: first,
-        count: end - first,
-        rejected: rejected.map(({ index }) => index - first),
-        rejections: rejected.flatMap(({ index, rejection }) =>
-          rejection === null ? [] : { offset: index - first, outcome: rejection },
-        ),
-      };
+    return this.known.rangesIn(range).map((known) => {
+      const rejected: number[] = [];
+      const rejections: OutcomeRun['rejections'][number][] = [];
+      for (const page of this.pagesIn(known))
+        for (const index of rejectedIn(page, known)) {
+          const outcome = page.rejections.get(index);
+          rejected.push(index - known.first);
+          if (outcome !== undefined) rejections.push({ offset: index - known.first, outcome });
+        }
+      return { firstIndex: known.first, count: known.end - known.first, rejected, rejections };
     });
   }
 
-  /** The indexes in the range at which an outcome may differ from the one before. */
-  boundsIn(range: IndexRange): readonly number[] {
-    return [
-      ...this.known.rangesIn(range).flatMap(({ first, end }) => [first, end]),
-      ...this.rejectedIn(range).flatMap(({ index }) => [index, index + 1]),
-    ];
+  /** The commands of the range that one table has as accepted and the other as rejected, in ascending order. */
+  differencesFrom(other: OutcomeTable, range: IndexRange): readonly number[] {
+    const differences: number[] = [];
+    for (const common of this.known.rangesIn(range).flatMap((each) => other.known.rangesIn(each))) {
+      const [ours, theirs] = [this.rejectedIn(common), other.rejectedIn(common)];
+      for (let [i, j] = [0, 0]; i < ours.length || j < theirs.length;) {
+        const a = ours[i] ?? Number.POSITIVE_INFINITY;
+        const b = theirs[j] ?? Number.POSITIVE_INFINITY;
+        if (a !== b) differences.push(Math.min(a, b));
+        if (a <= b) i += 1;
+        if (b <= a) j += 1;
+      }
+    }
+    return differences;
   }
 
   /** Shortens the range, so that it ends with the rejection that reaches this many bytes. */
   limit(range: IndexRange, bytesMax: number): IndexRange {
+    if (this.rejectionBytes < bytesMax) return range;
     let bytes = 0;
-    for (let at = this.positionOf(range.first); at < this.rejected.length; at += 1) {
-      const { index, rejection } = this.rejected[at] as RejectedCommand;
-      if (index >= range.end) break;
-      bytes += bytesOf(rejection);
-      if (bytes >= bytesMax) return { first: range.first, end: index + 1 };
-    }
+    for (const page of this.pagesIn(range))
+      for (const index of rejectedIn(page, range)) {
+        bytes += OVERHEAD_BYTES + (page.rejections.get(index)?.length ?? 0);
+        if (bytes >= bytesMax) return { first: range.first, end: index + 1 };
+      }
     return range;
   }
 
-  private replace(range: IndexRange, rejected: readonly RejectedCommand[]): void {
-    if (range.first < this.known.end) this.delete(range);
-    this.known.add(range);
-    if (rejected.length === 0) return;
-    const later = this.rejected.splice(this.positionOf(range.first));
-    for (const each of rejected) this.rejectionBytes += bytesOf(each.rejection);
-    for (const each of [...rejected, ...later]) this.rejected.push(each);
+  private deleteRejection({ rejections }: Page, index: number): void {
+    const length = rejections.get(index)?.length;
+    if (length === undefined) return;
+    rejections.delete(index);
+    this.rejectionBytes -= length;
+    this.memoryBytes -= REJECTION_MEMORY_BYTES + length;
   }
 
-  private rejectedIn({ first, end }: IndexRange): readonly RejectedCommand[] {
-    return this.rejected.slice(this.positionOf(first), this.positionOf(end));
+  private rejectedIn(range: IndexRange): readonly number[] {
+    const indexes: number[] = [];
+    for (const page of this.pagesIn(range)) indexes.push(...rejectedIn(page, range));
+    return indexes;
   }
 
+  /** Creates the page if necessary. */
+  private pageOf(index: number): Page {
+    const position = this.positionOf(index);
+    const first = index - (index % PAGE_COMMANDS);
+    if (this.pages[position]?.first !== first) {
+      const page = { first, bits: new Uint8Array(PAGE_COMMANDS / 8), rejections: new Map(), count: 0 };
+      this.pages.splice(position, 0, page);
+      this.memoryBytes += PAGE_MEMORY_BYTES;
+    }
+    return this.pages[position] as Page;
+  }
+
+  private pagesIn({ first, end }: IndexRange): readonly Page[] {
+    const { pages } = this;
+    if (pages.length === 0) return pages;
+    return pages.slice(
+      this.positionOf(first),
+      search(pages, (page) => page.first >= end),
+    );
+  }
+
+  /** Of the page with this command, or else of the next one. */
   private positionOf(index: number): number {
-    return search(this.rejected, (each) => each.index >= index);
+    return search(this.pages, ({ first }) => first + PAGE_COMMANDS > index);
   }
+}
+
+function rejectedIn({ first, bits }: Page, range: IndexRange): readonly number[] {
+  const indexes: number[] = [];
+  const end = Math.min(PAGE_COMMANDS, range.end - first);
+  for (let bit = Math.max(0, range.first - first); bit < end; bit += 1)
+    if (((bits[bit >> 3] as number) >> (bit & 7)) & 1) indexes.push(first + bit);
+  return indexes;
 }

@@ -8,7 +8,7 @@
  */
 import { majorityOf } from '@kvd/paxos';
 import type { IndexRange, IndexSet } from './index-set.js';
-import { OutcomeTable, type RecordedOutcome } from './outcome-runs.js';
+import type { OutcomeRun, OutcomeTable } from './outcome-runs.js';
 
 export interface Voter {
   readonly votes: OutcomeTable;
@@ -19,11 +19,16 @@ export interface Voter {
 
 /** What the tally says of this replica's votes. */
 export interface Tally {
-  readonly agreed: OutcomeTable;
+  readonly agreed: readonly OutcomeRun[];
   /** The votes that are among the agreed outcomes. */
   readonly confirmed: readonly IndexRange[];
   /** The first vote that differs from another outcome. */
-  readonly difference: { readonly index: number; readonly type: 'overruled' | 'contested' | 'split' } | null;
+  readonly difference: Difference | null;
+}
+
+export interface Difference {
+  readonly index: number;
+  readonly type: 'overruled' | 'contested' | 'split';
 }
 
 export function tally(
@@ -32,20 +37,20 @@ export function tally(
   known: OutcomeTable,
   voters: readonly Voter[],
 ): Tally {
-  const agreed = new OutcomeTable();
+  const agreed: OutcomeRun[] = [];
   const confirmed: IndexRange[] = [];
-  let difference: Tally['difference'] = null;
-  for (const part of own.known.rangesIn(range).flatMap((each) => uniformParts(each, [own, known], voters))) {
-    const vote = own.get(part.first) as RecordedOutcome;
-    const verdict = known.get(part.first) ?? decide(part.first, vote, voters);
+  let difference: Difference | null = null;
+  for (const part of own.known.rangesIn(range).flatMap((each) => uniformParts(each, own, known, voters))) {
+    const isRejected = own.get(part.first)?.isRejected;
+    const verdict = known.known.has(part.first) ? known : decide(part.first, own, voters);
     if (verdict === 'open') continue;
     if (typeof verdict === 'string') {
       difference ??= { index: part.first, type: verdict };
       continue;
     }
-    agreed.set(part, verdict);
+    agreed.push(...verdict.runsIn(part));
     const last = confirmed.at(-1);
-    if (verdict.isRejected !== vote.isRejected) {
+    if (verdict.get(part.first)?.isRejected !== isRejected) {
       if (difference?.type !== 'overruled') difference = { index: part.first, type: 'overruled' };
     } else if (last?.end === part.first)
       confirmed[confirmed.length - 1] = { first: last.first, end: part.end };
@@ -54,35 +59,33 @@ export function tally(
   return { agreed, confirmed, difference };
 }
 
-/** Splits the range wherever an outcome or an answer changes, so that the cost does not grow with the accepted commands. */
+/** Splits the range into parts in which the same voters have answered, and the same agree with `own`. One decision holds for a whole part. */
 function uniformParts(
   range: IndexRange,
-  tables: readonly OutcomeTable[],
+  own: OutcomeTable,
+  known: OutcomeTable,
   voters: readonly Voter[],
 ): readonly IndexRange[] {
+  const others = [known, ...voters.map(({ votes }) => votes)].filter((table) => table !== own);
+  const sets = [...others.map((table) => table.known), ...voters.flatMap(({ answered }) => answered ?? [])];
   const bounds = new Set([
-    ...[...new Set([...tables, ...voters.map(({ votes }) => votes)])].flatMap((table) =>
-      table.boundsIn(range),
-    ),
-    ...voters
-      .flatMap(({ answered }) => answered?.rangesIn(range) ?? [])
-      .flatMap(({ first, end }) => [first, end]),
+    ...[range, ...sets.flatMap((set) => set.rangesIn(range))].flatMap(({ first, end }) => [first, end]),
+    ...others.flatMap((table) => own.differencesFrom(table, range)).flatMap((index) => [index, index + 1]),
   ]);
   const sorted = [...bounds].sort((a, b) => a - b);
   return sorted.slice(1).map((end, at) => ({ first: sorted[at] as number, end }));
 }
 
+/** Returns a table that has the agreed outcome, if there is one. */
 function decide(
   index: number,
-  own: RecordedOutcome,
+  own: OutcomeTable,
   voters: readonly Voter[],
-): RecordedOutcome | 'open' | 'contested' | 'split' {
-  const cast = voters.flatMap(({ votes, isCopy }) => {
-    const outcome = votes.get(index);
-    return outcome === undefined ? [] : { outcome, isCopy };
-  });
-  const same = cast.filter(({ outcome }) => outcome.isRejected === own.isRejected);
-  const others = cast.filter(({ outcome }) => outcome.isRejected !== own.isRejected);
+): OutcomeTable | 'open' | 'contested' | 'split' {
+  const isRejected = own.get(index)?.isRejected;
+  const cast = voters.filter(({ votes }) => votes.known.has(index));
+  const same = cast.filter(({ votes }) => votes.get(index)?.isRejected === isRejected);
+  const others = cast.filter((voter) => !same.includes(voter));
   const isMajority = (side: typeof cast): boolean =>
     side.filter(({ isCopy }) => !isCopy).length >= majorityOf(voters.length);
   const isComplete = voters.every(
@@ -91,7 +94,7 @@ function decide(
   const [other] = others;
   if (isMajority(same)) return own;
   if (other === undefined) return isComplete ? own : 'open';
-  if (isMajority(others) || (isComplete && same.length === 0)) return other.outcome;
+  if (isMajority(others) || (isComplete && same.length === 0)) return other.votes;
   // A copy may yet be found to be right, and then counts.
   return isComplete && !cast.some(({ isCopy }) => isCopy) ? 'split' : 'contested';
 }

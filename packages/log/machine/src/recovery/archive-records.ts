@@ -19,7 +19,7 @@ import { numberedFiles } from '../files/numbered-files.js';
 import type { OutcomeAgreement } from '../outcomes/outcome-agreement.js';
 import { type OutcomeRun, rejectionBytesOf } from '../outcomes/outcome-runs.js';
 import { entryCodec, type Response } from '../wire.js';
-import { writeFile } from './new-cluster.js';
+import { writeFile } from '../files/whole-files.js';
 
 const OWED_PREFIX = 'owed-from-';
 const LOOK_UP_MS = 400;

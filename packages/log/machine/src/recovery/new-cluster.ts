@@ -35,10 +35,11 @@ import { encodeAs, KvdError, PAGE_BYTES_MAX, supports, versionOf } from '@kvd/pr
 import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
-import { APPLIED_PREFIX, ApplyJournal, copyOutcomes } from '../files/apply-journal.js';
+import { APPLIED_PREFIX, ApplyJournal, copyOutcomes, DISPUTED_PREFIX } from '../files/apply-journal.js';
 import { RESTORING } from '../driver/machine-driver.js';
 import { type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../files/numbered-files.js';
+import { withFile, writeFile } from '../files/whole-files.js';
 import { readBlocks, readMetadata, withHead } from '../snapshots/snapshot-file.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../snapshots/snapshot-store.js';
 import { entryCodec } from '../wire.js';
@@ -245,7 +246,7 @@ async function* runsOf(
 /** Copies all files but the snapshots, and what the journal says about slots, which may now have other values. */
 async function copyOtherFiles(files: MachineFiles, replica: NewReplica): Promise<void> {
   for (const name of await files.list())
-    if (!name.startsWith(SNAPSHOT_PREFIX) && !name.startsWith(APPLIED_PREFIX))
+    if (![SNAPSHOT_PREFIX, APPLIED_PREFIX, DISPUTED_PREFIX].some((prefix) => name.startsWith(prefix)))
       await withFile(files, name, (file) => writeFile(replica.files, name, chunksOf(file)));
   await copyOutcomes(files, replica.files);
 }
@@ -262,29 +263,6 @@ async function writeSnapshot(
   await writeFile(replica.files, FIRST_SNAPSHOT, withHead(blocks, changeHead, chain));
   // A machine's own storage may be of another lineage, which no index reveals. So the next start restores it.
   await writeFile(replica.files, RESTORING, []);
-}
-
-export async function writeFile(files: MachineFiles, name: string, chunks: SnapshotChunks): Promise<void> {
-  const draft = await files.createDraft();
-  try {
-    for await (const chunk of chunks) await draft.append(chunk);
-    await draft.commit(name);
-  } finally {
-    await draft.discard();
-  }
-}
-
-export async function withFile<T>(
-  files: MachineFiles,
-  name: string,
-  use: (file: ReadableFile) => Promise<T>,
-): Promise<T> {
-  const file = await files.open(name);
-  try {
-    return await use(file);
-  } finally {
-    await file.close();
-  }
 }
 
 async function* chunksOf(file: ReadableFile): AsyncGenerator<Buffer> {

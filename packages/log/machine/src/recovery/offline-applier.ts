@@ -28,7 +28,7 @@ export function createOfflineApplier(
 ): SlotApplier {
   return new SlotApplier({
     commands: { add: () => undefined },
-    outcomes: { record: () => undefined, flush: () => false },
+    outcomes: { record: () => undefined, recordMissing: () => undefined, flush: () => false },
     sessionIdleMs: SESSION_IDLE_MS,
     journal: {
       appendIdOutcomes: () => undefined,

@@ -11,7 +11,7 @@ import type { LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
 import { supports } from '@kvd/protocol';
 import type { DraftFile } from '../ports.js';
-import { withFile } from '../recovery/new-cluster.js';
+import { withFile } from '../files/whole-files.js';
 import type { Message } from '../wire.js';
 import { INITIAL_SNAPSHOT } from './initial-snapshot.js';
 import type { MachineState } from '../state/machine-state.js';

@@ -14,7 +14,7 @@ import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { isDamage } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { DraftFile } from '../ports.js';
-import { writeFile } from '../recovery/new-cluster.js';
+import { writeFile } from '../files/whole-files.js';
 import { iterateUntilAborted } from '../until-aborted.js';
 import { FIRST_VERSION, inBlocks, MachineError } from '../driver/machine-driver.js';
 import { EMPTY_HEAD, Metadata } from '../state/metadata.js';

@@ -133,7 +133,7 @@ export class MachineState implements StateMachine, StateParts {
     this.writer.cancel();
     return queue.idle.then(async () => {
       this.journal.rotate();
-      await commands.idle;
+      await Promise.all([commands.idle, this.outcomes.idle]);
     });
   }
 

@@ -14,7 +14,7 @@ import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from '../de
 import { FIRST_VERSION, type MachineDriver } from '../driver/machine-driver.js';
 import type { Metadata } from './metadata.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
-import { ACCEPTED, bytesOf, type OutcomeRun } from '../outcomes/outcome-runs.js';
+import { type OutcomeRun, OVERHEAD_BYTES } from '../outcomes/outcome-runs.js';
 
 /** A slot's record must fit into a message. Further commands are recorded as rejected, but without their Rejection. */
 const REJECTION_BYTES_PER_SLOT = 512 * 1024;
@@ -27,7 +27,7 @@ export interface SlotApplierDependencies {
   readonly metadata: Metadata;
   readonly driver: MachineDriver;
   readonly commands: Pick<CommandIndex, 'add'>;
-  readonly outcomes: Pick<OutcomeLedger, 'record' | 'flush'>;
+  readonly outcomes: Pick<OutcomeLedger, 'record' | 'recordMissing' | 'flush'>;
   readonly sessionIdleMs: number;
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
   readonly journal: Pick<ApplyJournal, 'appendIdOutcomes' | 'recovered'>;
@@ -56,6 +56,10 @@ export class SlotApplier {
   private appliedBytes = 0;
   private rejectionBytes = 0;
   private rejectedCommands = 0;
+  /** The outcomes that the ledger does not have yet. They begin at `unrecorded`. */
+  private unrecorded = 0;
+  private rejected: number[] = [];
+  private rejections: OutcomeRun['rejections'][number][] = [];
   /** The outcomes that the journal does not have yet. */
   private idOutcomes: IdOutcome[] = [];
   private isInTransaction = false;
@@ -90,7 +94,7 @@ export class SlotApplier {
       commands.add(
         { slot, firstIndex, lastIndex, timeMs, version, skipped: this.skipped, outcomes: NO_OUTCOMES },
         this.appliedBytes,
-        this.rejectionBytes + this.rejectedCommands * bytesOf(null),
+        this.rejectionBytes + this.rejectedCommands * OVERHEAD_BYTES,
         value.bytes,
       );
     return results;
@@ -207,16 +211,23 @@ export class SlotApplier {
     listener: OutcomeListener | null,
   ): Interruption | null {
     const needsTransaction = this.deps.driver.hasTransactions && !this.isInTransaction;
-    for (let position = this.position - start; position < commands.length; position += 1) {
-      const command = commands[position] as EncodedCommand;
-      if (needsTransaction && this.reachesMachine(command)) return 'begin-transaction';
-      const outcome = command.id === '' ? this.executeWithoutId(command) : this.executeOnce(command);
-      this.position += 1;
-      listener?.(position, outcome);
-      this.deps.onOutcome?.(command, outcome);
-      if (this.deps.shouldYield()) return 'pause';
+    this.unrecorded = this.deps.metadata.nextIndex;
+    try {
+      for (let position = this.position - start; position < commands.length; position += 1) {
+        const command = commands[position] as EncodedCommand;
+        if (needsTransaction && this.reachesMachine(command)) return 'begin-transaction';
+        const outcome = command.id === '' ? this.execute(command) : this.executeOnce(command);
+        if (command.id === '' && outcome.type !== 'returned') this.note(outcome, null);
+        this.position += 1;
+        listener?.(position, outcome);
+        this.deps.onOutcome?.(command, outcome);
+        if (this.deps.shouldYield()) return 'pause';
+      }
+      return null;
+    } finally {
+      // If apply() has thrown, an earlier outcome that contradicts the log (O2) is the better explanation.
+      this.recordBefore(this.deps.metadata.head.index + 1);
     }
-    return null;
   }
 
   private reachesMachine({ id }: EncodedCommand): boolean {
@@ -230,26 +241,33 @@ export class SlotApplier {
     this.idOutcomes = [];
   }
 
-  private executeWithoutId(command: EncodedCommand): Outcome {
-    const outcome = this.execute(command);
-    this.record(outcome, null);
-    return outcome;
+  /**
+   * Notes the outcome of the last command, unless that was accepted. `encoded` is what a retry of its id gets. A command whose
+   * result could not be stored has failed for its caller, but was accepted.
+   */
+  private note(outcome: Outcome, encoded: Uint8Array | null): void {
+    const { index } = this.deps.metadata.head;
+    if (outcome.type === 'missing') {
+      this.recordBefore(index);
+      this.unrecorded = index + 1;
+      this.deps.outcomes.recordMissing(index);
+    }
+    if (outcome.type !== 'failed' || outcome.code !== 'KVD_REJECTED') return;
+    const offset = index - this.unrecorded;
+    this.rejected.push(offset);
+    this.rejectedCommands += 1;
+    if (encoded === null || this.rejectionBytes + encoded.length > REJECTION_BYTES_PER_SLOT) return;
+    this.rejectionBytes += encoded.length;
+    this.rejections.push({ offset, outcome: encoded });
   }
 
-  /**
-   * Notes the outcome of the last command. `encoded` is what a retry of its id gets. A command whose result could not be stored
-   * has failed for its caller, but was accepted.
-   */
-  private record(outcome: Outcome, encoded: Uint8Array | null): void {
-    const { outcomes, metadata } = this.deps;
-    const { index } = metadata.head;
-    if (outcome.type === 'missing') return outcomes.record(index, undefined);
-    if (outcome.type !== 'failed' || outcome.code !== 'KVD_REJECTED') return outcomes.record(index, ACCEPTED);
-    const fits = encoded !== null && this.rejectionBytes + encoded.length <= REJECTION_BYTES_PER_SLOT;
-    this.rejectedCommands += 1;
-    if (fits) this.rejectionBytes += encoded.length;
-    // A view would keep all of its buffer in memory.
-    outcomes.record(index, { isRejected: true, rejection: fits ? new Uint8Array(encoded) : null });
+  private recordBefore(end: number): void {
+    const { unrecorded: firstIndex, rejected, rejections } = this;
+    if (end <= firstIndex) return;
+    this.unrecorded = end;
+    this.rejected = [];
+    this.rejections = [];
+    this.deps.outcomes.record({ firstIndex, count: end - firstIndex, rejected, rejections });
   }
 
   private execute({ bytes }: EncodedCommand): Outcome {
@@ -293,7 +311,7 @@ export class SlotApplier {
       if (!this.isInTransaction) this.journalIdOutcomes();
     }
     const result = isNew ? executed : decodeOutcome(outcome);
-    this.record(result, outcome);
+    if (result.type !== 'returned') this.note(result, outcome);
     return result;
   }
 

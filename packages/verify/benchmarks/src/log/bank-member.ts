@@ -5,8 +5,8 @@
 import { randomUUID } from 'node:crypto';
 import { DatabaseSync } from 'node:sqlite';
 import { json } from 'node:stream/consumers';
-import { type Machine, openLog } from '@kvd/log-library';
-import { serveLoad } from './load-server.js';
+import { type Machine, openLog, Rejection } from '@kvd/log-library';
+import { ignoreRejection, serveLoad } from './load-server.js';
 
 interface Payment {
   readonly account: string;
@@ -16,11 +16,14 @@ interface Payment {
 
 const ACCOUNTS = 10_000;
 
+/** One error for all, so that the load measures the log, and not the capture of stack traces. */
+const refused = new Rejection('refused');
 let balances = new Map<string, number>();
 
 function inMemory(): Machine<Payment, number> {
   return {
     apply({ account, cents }) {
+      if (kind === 'rejections' && cents % 2 === 1) throw refused;
       const balance = (balances.get(account) ?? 0) + cents;
       balances.set(account, balance);
       return balance;
@@ -102,6 +105,7 @@ serveLoad(
         cents: count % 500,
         reference: `invoice ${count} of this year`,
       };
+      if (kind === 'rejections') return log.submit(payment).catch(ignoreRejection);
       return kind === 'json' || kind === 'retained'
         ? log.submit(payment)
         : log.submit(payment, { id: randomUUID() });

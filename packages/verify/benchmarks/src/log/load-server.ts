@@ -18,6 +18,11 @@ export function serveLoad(log: LoadedLog, port: number): void {
   }).listen(port, '127.0.0.1');
 }
 
+/** For a load in which the machine rejects commands. */
+export function ignoreRejection(error: { readonly code?: string }): void {
+  if (error.code !== 'KVD_REJECTED') throw error as Error;
+}
+
 async function load(log: LoadedLog, inFlight: number, bytes: number, seconds: number): Promise<LoadResult> {
   const latencies: number[] = [];
   const startMs = performance.now();

@@ -26,7 +26,8 @@ interface Kind {
 
 const KINDS = {
   json: { title: 'a small object' },
-  ids: { title: 'the same with a UUID as its id' },
+  rejections: { title: 'the same, of which the machine rejects half' },
+  ids: { title: 'a small object with a UUID as its id' },
   follower: { title: 'the same at a follower' },
   sqlite: { title: 'ids at the leader, on SQLite, with a transaction for each command' },
   batched: { title: 'the same with aroundApply' },
