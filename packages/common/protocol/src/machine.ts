@@ -4,3 +4,4 @@ export * from './machine/json-values.js';
 export * from './machine/outcome.js';
 export { Rejection } from './machine/rejection.js';
 export * from './machine/values.js';
+export * from './machine/status-query.js';

@@ -79,6 +79,15 @@ t.test(
       t.equal(stray.isClusterReplaced(ms), false, 'our cluster was never there, and may come back');
     }
 
+    const tunnel = new EndpointList(['tunnel:1'], () => 0);
+    tunnel.recordSuccess('tunnel:1', true);
+    tunnel.updateMembers(welcome(1, [1, 'a:1'], [2, 'b:1'], [3, 'c:1']));
+    for (const ms of [0, 20_000])
+      for (const address of ['a:1', 'b:1', 'c:1']) tunnel.recordFailure(address, ms, foreign);
+    t.equal(tunnel.isClusterReplaced(20_000), false, 'these addresses were only learned');
+    for (const ms of [20_000, 30_000]) tunnel.recordFailure('tunnel:1', ms, foreign);
+    t.equal(tunnel.isClusterReplaced(30_000), true);
+
     const smaller = setUp();
     const tryAll = (ms: number): boolean => {
       smaller.recordFailure('a:1', ms, foreign);

@@ -10,7 +10,9 @@
  * Stale reads may use a second link (nearest-replica.ts). A link to a replica that is clearly nearer than the active
  * one also stays open, as a standby: if the leader's site is lost, its welcome announces the new leader at once.
  *
- * There is at most one link per address. A replaced link stays open until its last response has arrived. This class has
+ * An address that is not the one which its replica advertises may be a load balancer's, so a failover also dials it again.
+ *
+ * A replaced link stays open until its last response has arrived. This class has
  * no timers: its owner calls tick() periodically. It knows no requests, so it serves the clients of both the store and
  * a log. Their senders (core/) decide what to send or retry on the links.
  */
@@ -45,6 +47,8 @@ export interface ConnectorHost<Link> {
   wake(): void;
   /** Called when the link broke. Its outstanding requests will not be answered. */
   linkLost(link: Link): void;
+  /** Called when a link has stopped responding, but stays open because its replica may be busy with a request of it. */
+  linkUnresponsive?(link: Link): void;
   /** Called when a different cluster now answers at this cluster's addresses, as after a restore from a backup. */
   onClusterReplaced(error: KvdError): void;
   /** Called when `tokenWaitMs` has passed without a new token. */
@@ -78,6 +82,9 @@ const NO_PROGRESS_DOUBLINGS_MAX = 3;
 const UNAVAILABLE_FAILOVER_MS = 500;
 /** How long a replica is avoided after the client has failed over from it. */
 const AVOID_MS = 1_000;
+/** The delay before a load balancer is dialed again. It doubles until a replica makes progress. */
+const REDIAL_MS_MIN = 250;
+const REDIAL_MS_MAX = 2_000;
 /** A longer gap between ticks means that this process was stalled. */
 export const PROCESS_STALL_MS = 250;
 
@@ -88,7 +95,7 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
   clusterId = '';
   readonly endpointList: EndpointList;
   readonly nearestReplica: NearestReplica<Link>;
-  private readonly links = new Map<string, Link>();
+  private readonly links = new Set<Link>();
   /** False until a client that reads stale by default sends a request that the nearest replica cannot serve. */
   private needsLeader: boolean;
   /** One promise for each closed link whose socket still exists. It resolves when the socket is gone. */
@@ -96,6 +103,8 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
   private lastRequestId = 0;
   /** The number of failovers since the last useful response. */
   private failovers = 0;
+  private redials = 0;
+  private redialAtMs = 0;
   private lastTickMs = 0;
   /** The latest token with which a request has succeeded. The owner sets it. */
   acceptedToken: string | undefined;
@@ -113,6 +122,7 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
     this.nearestReplica = new NearestReplica(
       {
         links: this.links,
+        hasLinkTo: (address) => this.hasLinkTo(address),
         endpointList: this.endpointList,
         activeLink: () => this.current,
         probe: (address, nowMs) => this.open(address, 'probe', nowMs),
@@ -156,7 +166,7 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
     const nowMs = this.now();
     if (this.nearestReplica.isHolding) return false;
     const standby = this.standby();
-    return [...this.links.values()].every(
+    return [...this.links].every(
       (link) => (link === this.current || link === this.nearest || link === standby) && !link.isSilent(nowMs),
     );
   }
@@ -171,17 +181,14 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
     const nowMs = this.now();
     const wasStalled = nowMs - this.lastTickMs > PROCESS_STALL_MS;
     this.lastTickMs = nowMs;
-    for (const link of this.links.values()) {
+    for (const link of this.links) {
       // After a stall, silence is no evidence against the replica, because this process was not reading its sockets.
       if (wasStalled) link.excuseSilence(nowMs);
-      else if (!link.checkLiveness(nowMs, () => this.nextRequestId())) {
-        this.endpointList.avoid(link.address, nowMs, AVOID_MS * 2);
-        this.endpointList.recordSilence(link.address, nowMs);
-        this.drop(link, new KvdError('KVD_UNAVAILABLE', `${link.address} does not respond`), 'failed');
-      }
+      else if (!link.checkLiveness(nowMs, () => this.nextRequestId())) this.onUnresponsive(link, nowMs);
     }
+    if (this.current === null) this.fallBack();
     this.nearestReplica.review(nowMs, this.nearest?.isSuspect);
-    for (const link of this.links.values())
+    for (const link of this.links)
       if (!this.isNeeded(link, nowMs)) this.drop(link, new KvdError('KVD_CLOSED', 'replaced'), 'unneeded');
     if (this.current !== null) {
       if (this.current.isSuspect) this.openStandbys(this.current, nowMs);
@@ -193,8 +200,32 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
     }
   }
 
+  /** A replica that is busy with a request looks like a dead one. The client leaves both, but still takes that response. */
+  private onUnresponsive(link: Link, nowMs: number): void {
+    const { address } = link;
+    const error = new KvdError('KVD_UNAVAILABLE', `${address} does not respond`);
+    if (link.isUnresponsive) return link.mayBeBusy ? undefined : this.drop(link, error, 'unneeded');
+    if (link.isDirect) this.endpointList.avoid(address, nowMs, AVOID_MS * 2);
+    this.endpointList.recordSilence(address, nowMs);
+    if (!link.mayBeBusy) return this.drop(link, error, 'failed');
+    link.isUnresponsive = true;
+    if (this.current === link) this.current = null;
+    this.endpointList.recordFailure(address, nowMs, error);
+    this.host.linkUnresponsive?.(link);
+  }
+
+  /** The newest link to the address, unless it is unresponsive. */
+  private linkAt(address: string): Link | undefined {
+    return [...this.links].findLast((link) => link.address === address && !link.isUnresponsive);
+  }
+
+  private hasLinkTo(address: string): boolean {
+    return this.linkAt(address) !== undefined;
+  }
+
   private isNeeded(link: Link, nowMs: number): boolean {
     const { current } = this;
+    if (link.isUnresponsive) return link.isInUse;
     if (current === null || link === current || link.isInUse) return true;
     if (link === this.standby() || this.nearestReplica.needs(link, nowMs)) return true;
     if (current.isSuspect && !link.isSuspect) return true;
@@ -204,7 +235,7 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
   /** The nearest responsive link, if it is clearly nearer than the active one. */
   private standby(): Link | null {
     let nearest = this.current;
-    for (const link of this.links.values()) {
+    for (const link of this.links) {
       if (nearest === null || link.welcome === null || link.isSuspect) continue;
       if (isNearer(link, nearest, this.options.site)) nearest = link;
     }
@@ -222,19 +253,19 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
       link !== silent &&
       !link.isSuspect &&
       (silent.site === '' || this.endpointList.siteOf(link.address) !== silent.site);
-    if ([...this.links.values()].some(isElsewhere)) return;
+    if ([...this.links].some(isElsewhere)) return;
     const addresses = this.endpointList
       .addressesOutside(silent.site, nowMs)
-      .filter((address) => !this.links.has(address));
+      .filter((address) => !this.hasLinkTo(address));
     for (const address of addresses.slice(0, DIALS_MAX)) this.open(address, 'standby', nowMs);
   }
 
   /** For a new client that reads stale, dials the endpoints together, so that the nearest responds first. */
   private raceEndpoints(nowMs: number): void {
     if (this.needsLeader || this.clusterId !== '') return;
-    if (![...this.links.values()].some((link) => nowMs - link.openedMs >= RACE_AFTER_MS)) return;
+    if (![...this.links].some((link) => nowMs - link.openedMs >= RACE_AFTER_MS)) return;
     for (const address of this.options.endpoints)
-      if (!this.links.has(address) && this.endpointList.mayTry(address, nowMs))
+      if (!this.hasLinkTo(address) && this.endpointList.mayTry(address, nowMs))
         this.open(address, 'probe', nowMs);
   }
 
@@ -284,23 +315,38 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
   /** Records a useful response on `link`. */
   onProgress(link: Link, nowMs: number): void {
     link.lastProgressMs = nowMs;
-    if (link === this.current) this.failovers = 0;
+    if (link !== this.current) return;
+    this.failovers = 0;
+    this.redials = 0;
   }
 
   /** True while the first DNS lookup of some replica's host name is in progress. */
   get isLookingUp(): boolean {
     const errors = this.endpointList.errors();
-    return [...this.links.values()].some(
-      (link) => link.isLookingUp && errors.get(link.address) === undefined,
-    );
+    return [...this.links].some((link) => link.isLookingUp && errors.get(link.address) === undefined);
   }
 
   /** The link to this address. If there is none, one is opened. Null while the address is in backoff. */
   linkTo(address: string): Link | null {
     const nowMs = this.now();
-    if (!this.links.has(address) && this.endpointList.mayTry(address, nowMs))
+    if (!this.hasLinkTo(address) && this.endpointList.mayTry(address, nowMs))
       this.open(address, 'requested', nowMs);
-    return this.links.get(address) ?? null;
+    return this.linkAt(address) ?? null;
+  }
+
+  /**
+   * Opens a second link to the address of `link`, which may lead to another replica. Returns null if the address is that replica's
+   * own, or was dialed again too recently.
+   */
+  redial(link: Link, purpose: LinkPurpose): Link | null {
+    const { address } = link;
+    const nowMs = this.now();
+    if (link.isDirect || nowMs < this.redialAtMs || this.linkAt(address)?.welcome === null) return null;
+    const delayMs = Math.min(REDIAL_MS_MAX, REDIAL_MS_MIN * 2 ** this.redials++);
+    this.redialAtMs = nowMs + delayMs * (0.5 + this.options.random() / 2);
+    this.open(address, purpose, nowMs);
+    const opened = this.linkAt(address);
+    return opened?.welcome === null ? opened : null;
   }
 
   /** Opens a link that serves only to get a welcome from any cluster. The caller closes it. */
@@ -315,7 +361,7 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
   /** Resolves when no socket is left. */
   async close(): Promise<void> {
     this.closed = true;
-    for (const link of this.links.values()) this.drop(link, new KvdError('KVD_CLOSED', 'closed'), 'unneeded');
+    for (const link of this.links) this.drop(link, new KvdError('KVD_CLOSED', 'closed'), 'unneeded');
     await Promise.all(this.closingLinks);
   }
 
@@ -323,13 +369,13 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
   private dialNext(nowMs: number): void {
     let latestDialMs = Number.NEGATIVE_INFINITY;
     let dialsInProgress = 0;
-    for (const link of this.links.values()) {
+    for (const link of this.links) {
       if (link.welcome !== null || link.purpose === 'probe') continue;
       dialsInProgress++;
       latestDialMs = Math.max(latestDialMs, link.openedMs);
     }
     if (dialsInProgress >= DIALS_MAX || nowMs - latestDialMs < DIAL_STAGGER_MS) return;
-    const isExcluded = (candidate: string): boolean => this.links.has(candidate);
+    const isExcluded = (candidate: string): boolean => this.hasLinkTo(candidate);
     const address = this.endpointList.pick(nowMs, isExcluded);
     if (address !== null) this.open(address, 'any', nowMs);
   }
@@ -341,7 +387,7 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
     if (this.current.address === address || !this.endpointList.mayTry(address, nowMs)) return;
     const site = this.endpointList.siteOf(address);
     if (!this.needsLeader && site !== '' && this.current.site !== '' && site !== this.current.site) return;
-    const link = this.links.get(address);
+    const link = this.linkAt(address);
     if (link === undefined) this.open(address, 'leader', nowMs);
     else if (link.welcome === null && link.purpose === 'probe') link.purpose = 'leader';
     else if (link.isLeader && !link.isSuspect) this.activate(link, { resendOutstanding: false });
@@ -359,13 +405,15 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
   /** Fails over to another replica if there is one, reusing an open link if possible. */
   private failOver(failingLink: Link, nowMs: number): void {
     this.endpointList.avoid(failingLink.address, nowMs, AVOID_MS);
+    this.redial(failingLink, 'rotate');
     // A link that was opened for a failover ('rotate') is still connecting, so do not start another.
-    for (const link of this.links.values()) if (link.purpose === 'rotate' && link.welcome === null) return;
+    for (const { purpose, welcome, address } of this.links)
+      if (purpose === 'rotate' && welcome === null && address !== failingLink.address) return;
     const isExcluded = (candidate: string): boolean => candidate === failingLink.address;
     const address = this.endpointList.pick(nowMs, isExcluded);
     if (address === null) return;
     this.failovers++;
-    const link = this.links.get(address);
+    const link = this.linkAt(address);
     if (link === undefined) this.open(address, 'rotate', nowMs);
     else if (link.welcome === null) link.purpose = 'rotate';
     else this.activate(link, { resendOutstanding: true });
@@ -384,7 +432,7 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
       now: this.now,
       onMeasured: () => this.onMeasured(link),
     });
-    this.links.set(address, link);
+    this.links.add(link);
     const socketOptions = {
       clusterId: this.clusterId,
       name,
@@ -422,7 +470,7 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
   }
 
   private onWelcome(link: Link, welcome: Welcome): void {
-    if (this.links.get(link.address) !== link) return;
+    if (!this.links.has(link)) return;
     if (this.clusterId === '') this.clusterId = welcome.clusterId;
     // The link was opened before the client learned its cluster id.
     if (welcome.clusterId !== '' && welcome.clusterId !== this.clusterId) {
@@ -430,6 +478,13 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
       this.drop(link, new KvdError('KVD_WRONG_CLUSTER', message), 'failed');
       return;
     }
+    // A replica that has no cluster yet may be about to found another one.
+    if (welcome.clusterId === '' && this.clusterId !== '' && link.welcome === null)
+      return this.drop(
+        link,
+        new KvdError('KVD_UNAVAILABLE', `${link.address} belongs to no cluster yet`),
+        'failed',
+      );
     const isFirstWelcome = link.welcome === null;
     const announcesNewLeader = this.announcesNewLeader(link, welcome);
     link.onWelcome(welcome, this.now());
@@ -439,12 +494,27 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
       this.endpointList.updateMembers(welcome);
     // A new link takes over, with all outstanding requests, if there is no active link or it was opened for a failover.
     // A link to the leader takes over from a follower's, but leaves outstanding requests where they are.
-    const isReplacement = isFirstWelcome && (this.current === null || link.purpose === 'rotate');
+    const isReplacement = isFirstWelcome && this.replacesCurrent(link);
+    if (isReplacement) this.endFailover(link);
     const isNewLeaderLink = link.isLeader && link !== this.current && this.current?.isLeader !== true;
     if (isReplacement || announcesNewLeader) this.activate(link, { resendOutstanding: true });
     else if (isNewLeaderLink) this.activate(link, { resendOutstanding: false });
     else if (link === this.current) this.followLeader(this.now());
     this.onMeasured(link);
+  }
+
+  /** A second link to the same address is no better if it has reached the same replica, unless the first has gone silent. */
+  private replacesCurrent(link: Link): boolean {
+    const { current } = this;
+    if (current === null) return true;
+    const isSame = link.address === current.address && link.welcome?.replicaId === current.welcome?.replicaId;
+    return link.purpose === 'rotate' && (!isSame || current.isSuspect);
+  }
+
+  /** Of the links that a failover has opened, only the first to be welcomed takes over. */
+  private endFailover(winner: Link): void {
+    if (winner.address === this.current?.address) this.failovers++;
+    for (const link of this.links) if (link.purpose === 'rotate') link.purpose = 'any';
   }
 
   /**
@@ -469,8 +539,8 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
 
   /** Closes a link. It has 'failed' if it broke or was refused, and is 'unneeded' if it is closed on purpose. */
   private drop(link: Link, error: KvdError, why: 'failed' | 'unneeded'): void {
-    if (this.links.get(link.address) !== link) return;
-    this.links.delete(link.address);
+    if (!this.links.has(link)) return;
+    this.links.delete(link);
     if (this.current === link) this.current = null;
     this.closeLink(link);
     this.nearestReplica.onLinkClosed(link);
@@ -478,9 +548,16 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
     if (why === 'failed') this.onFailed(link.address, error);
     if (this.closed) return;
     if (this.current !== null) return this.nearestReplica.review(this.now());
-    // The active link was dropped, so fall back to the nearest other link that has completed its handshake.
-    const open = [...this.links.values()].filter((other) => other.welcome !== null);
-    const [fallback] = open.sort(
+    this.fallBack();
+  }
+
+  private get openLinks(): Link[] {
+    return [...this.links].filter((link) => link.welcome !== null && !link.isUnresponsive);
+  }
+
+  /** Without an active link, activates the nearest one that has completed its handshake. */
+  private fallBack(): void {
+    const [fallback] = this.openLinks.sort(
       (a, b) => Number(a.isSuspect) - Number(b.isSuspect) || a.roundTripMs - b.roundTripMs,
     );
     if (fallback !== undefined) this.activate(fallback, { resendOutstanding: false });
@@ -489,6 +566,7 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
   private onFailed(address: string, error: KvdError): void {
     const nowMs = this.now();
     this.endpointList.recordFailure(address, nowMs, error);
+    if (this.openLinks.length > 0) this.endpointList.recordClusterAlive();
     if (!this.closed && this.endpointList.isClusterReplaced(nowMs)) this.host.onClusterReplaced(error);
   }
 

@@ -164,14 +164,21 @@ export class EndpointList {
     this.healthByAddress.delete(address);
     if (!isOurs) return;
     this.confirmedAddresses.add(address);
+    this.recordClusterAlive();
+  }
+
+  /** Called when a replica of this client's cluster is connected. */
+  recordClusterAlive(): void {
     this.replacedSinceMs = null;
   }
 
   /**
    * Returns whether another cluster has replaced this client's cluster. That is certain if it responds at the addresses
    * of most members, since the rest cannot form a majority. It is also assumed if our cluster has not responded
-   * anywhere for CLUSTER_REPLACED_MS, because a smaller cluster may have replaced a larger one. A replica of another
-   * cluster at an address that was never ours is ignored.
+   * anywhere for CLUSTER_REPLACED_MS, because a smaller cluster may have replaced a larger one.
+   *
+   * Rule: addresses that the client has only learned prove nothing by themselves.
+   * Why: the members advertise them for their own network. Where the client is, as at the end of a tunnel, they may be anybody's.
    */
   isClusterReplaced(nowMs: number): boolean {
     const members = this.memberAddresses();
@@ -179,13 +186,15 @@ export class EndpointList {
       const health = this.healthByAddress.get(address);
       return health !== undefined && isWrongCluster(health.error) && nowMs - health.failedMs < FRESH_MS;
     });
-    if (takenOver.length * 2 > members.length) return true;
+    const isTakenOver = takenOver.length * 2 > members.length;
+    if (isTakenOver && takenOver.some((address) => !this.isOnlyLearned(address))) return true;
     return this.replacedSinceMs !== null && nowMs - this.replacedSinceMs >= CLUSTER_REPLACED_MS;
   }
 
-  /** The wrong-cluster error of an address, if that was the last result for any of them. */
+  /** The wrong-cluster error of an address, if that was the last result for any that was not only learned. */
   get wrongClusterError(): Error | null {
-    return [...this.healthByAddress.values()].map(({ error }) => error).find(isWrongCluster) ?? null;
+    const known = [...this.healthByAddress].filter(([address]) => !this.isOnlyLearned(address));
+    return known.map(([, { error }]) => error).find(isWrongCluster) ?? null;
   }
 
   /** Every address with its last error, if it had one. */
@@ -193,8 +202,16 @@ export class EndpointList {
     return new Map(this.addresses().map((a) => [a, this.healthByAddress.get(a)?.error ?? undefined]));
   }
 
+  /** Whether our cluster has responded at the address, or the application and the members both name it. */
   private isOwnAddress(address: string): boolean {
-    return this.confirmedAddresses.has(address) || this.memberAddresses().includes(address);
+    return (
+      this.confirmedAddresses.has(address) ||
+      (this.endpoints.includes(address) && this.memberAddresses().includes(address))
+    );
+  }
+
+  private isOnlyLearned(address: string): boolean {
+    return !this.confirmedAddresses.has(address) && !this.endpoints.includes(address);
   }
 
   private addresses(): string[] {

@@ -11,7 +11,8 @@ import type { EndpointList } from './endpoint-list.js';
 import { NO_PROGRESS_MS, type ReplicaLink } from './replica-link.js';
 
 export interface NearestReplicaHost<Link> {
-  readonly links: ReadonlyMap<string, Link>;
+  readonly links: ReadonlySet<Link>;
+  hasLinkTo(address: string): boolean;
   readonly endpointList: EndpointList;
   activeLink(): Link | null;
   probe(address: string, nowMs: number): void;
@@ -109,7 +110,7 @@ export class NearestReplica<Link extends ReplicaLink> {
     const { chosen } = this;
     const active = this.host.activeLink();
     let best = chosen ?? active;
-    for (const link of this.host.links.values()) {
+    for (const link of this.host.links) {
       if (link.welcome === null || link === best || !this.isHealthy(link, nowMs)) continue;
       if (best !== null && !this.isBetter(link, best, active, nowMs)) continue;
       const heardSinceMs = Math.max(nowMs - HEARD_MS, this.unhealthySinceMs ?? 0);
@@ -149,7 +150,7 @@ export class NearestReplica<Link extends ReplicaLink> {
     if (chosen === null || nowMs >= this.holdUntilMs) return false;
     if (chosen.servesReads(nowMs) && this.isNearest(chosen)) return false;
     if (this.isTooNewToJudge(chosen, nowMs)) return true;
-    return [...this.host.links.values()].some((link) => link !== chosen && this.needs(link, nowMs));
+    return [...this.host.links].some((link) => link !== chosen && this.needs(link, nowMs));
   }
 
   private isTooNewToJudge(link: Link, nowMs: number): boolean {
@@ -161,9 +162,9 @@ export class NearestReplica<Link extends ReplicaLink> {
     const isHealthy = this.isHealthy(chosen, nowMs);
     if (isHealthy) this.probeSchedule.delete(chosen.address);
     if (this.isIdeal(chosen, nowMs) || this.isTooNewToJudge(chosen, nowMs)) return;
-    const linkedIds = new Set([...links.values()].map((link) => link.welcome?.replicaId));
+    const linkedIds = new Set([...links].map((link) => link.welcome?.replicaId));
     const candidates = endpointList.readableAddresses(linkedIds).filter((address) => {
-      if (links.has(address) || !endpointList.mayTry(address, nowMs)) return false;
+      if (this.host.hasLinkTo(address) || !endpointList.mayTry(address, nowMs)) return false;
       if (nowMs < (this.probeSchedule.get(address)?.nextMs ?? 0)) return false;
       // An unmeasured replica is assumed to be as near as possible.
       const distance = endpointList.distanceOf(address, nowMs) ?? {
@@ -176,7 +177,7 @@ export class NearestReplica<Link extends ReplicaLink> {
     const isExpectedNear = (address: string): boolean =>
       (this.hintedSite !== '' && endpointList.siteOf(address) === this.hintedSite) ||
       (endpointList.distanceOf(address, nowMs)?.roundTripMs ?? Number.POSITIVE_INFINITY) <= LOCAL_MS;
-    const dialing = [...links.values()].filter((link) => link.purpose === 'probe' && link.welcome === null);
+    const dialing = [...links].filter((link) => link.purpose === 'probe' && link.welcome === null);
     const near = candidates.filter(isExpectedNear);
     const isAwaitingNear = dialing.some(
       (link) => isExpectedNear(link.address) && nowMs - link.openedMs < HOLD_MS_MAX,

@@ -49,11 +49,14 @@ export abstract class ReplicaLink<Socket extends LinkSocket = LinkSocket> implem
   heardMs = 0;
   /** True from when the response to a ping is overdue until anything is received. */
   isSuspect = false;
+  /** True from when the connector has left the replica for its silence until anything is received. */
+  isUnresponsive = false;
   /** Since when the replica has known no leader, or null if it knows one. */
   private leaderlessSinceMs: number | null = null;
   private avoidReadsUntilMs = 0;
-  private samples = 0;
-  private isSampling = false;
+  /** The number of pings that were answered, and whether a further one is outstanding. */
+  protected samples = 0;
+  protected isSampling = false;
   /** When anything was last received, or when waiting for it began. */
   private lastReceivedMs: number;
   /** When the last useful response arrived, or when waiting for one began. */
@@ -86,6 +89,16 @@ export abstract class ReplicaLink<Socket extends LinkSocket = LinkSocket> implem
 
   get isLeader(): boolean {
     return this.welcome !== null && this.welcome.leaderId === this.welcome.replicaId;
+  }
+
+  /** True if the address is the one that the replica advertises, and so cannot lead to another. */
+  get isDirect(): boolean {
+    return this.member?.address === this.address;
+  }
+
+  /** True if a request of this link may be what keeps the replica from responding. */
+  get mayBeBusy(): boolean {
+    return false;
   }
 
   /** Empty if the replica has no site, or does not report it. */
@@ -172,6 +185,7 @@ export abstract class ReplicaLink<Socket extends LinkSocket = LinkSocket> implem
   recordActivity(nowMs: number): void {
     this.heardMs = nowMs;
     this.isSuspect = false;
+    this.isUnresponsive = false;
     this.excuseSilence(nowMs);
   }
 
@@ -209,7 +223,7 @@ export abstract class ReplicaLink<Socket extends LinkSocket = LinkSocket> implem
     }
     if (nowMs - this.lastReceivedMs < silenceMs) return true;
     this.pingSentMs = nowMs;
-    this.sendLivenessPing(nextRequestId);
+    this.sendLivenessPing(nextRequestId, nowMs);
     return true;
   }
 
@@ -230,5 +244,5 @@ export abstract class ReplicaLink<Socket extends LinkSocket = LinkSocket> implem
   protected abstract get idleSilenceMs(): number;
 
   /** Sends something that a live replica answers at once, even without a quorum. */
-  protected abstract sendLivenessPing(nextRequestId: () => number): void;
+  protected abstract sendLivenessPing(nextRequestId: () => number, nowMs: number): void;
 }

@@ -22,6 +22,11 @@ export interface LogChannel {
   request(request: ClientRequest, exchange: Exchange, nowMs: number): () => void;
 }
 
+export interface QueryChannel extends LogChannel {
+  /** False if the replica has certainly not begun this query, or has said that it cannot serve. */
+  mayBeRunning?(query: Exchange): boolean;
+}
+
 export interface LogSenderHost<Link extends LogChannel> {
   /** The active link. */
   readonly current: Link | null;

@@ -1,25 +1,43 @@
 /**
  * Sends the queries of a log's client. A query changes nothing, so it may be sent any number of times, and the first outcome
  * counts. It has no I/O, clock or timer.
+ *
+ * Rule C8: a query that a replica may be running goes to a second one only after half of its time, and to no third.
+ * Why: a slow query silences its replica as a crash does. If it followed each failover, it would block them all.
  */
 import type { ErrorCode } from '@kvd/protocol';
 import type { ClientResponse } from '@kvd/protocol/machine';
 import { CallQueue } from './call-queue.js';
-import { type LogCall, type LogChannel, type LogSenderHost, retryDelayMs } from './log-call.js';
+import {
+  type Exchange,
+  type LogCall,
+  type LogSenderHost,
+  type QueryChannel,
+  retryDelayMs,
+} from './log-call.js';
 
 /** With the commands, that is less than a replica takes from one connection. */
 const IN_FLIGHT_MAX = 1_024;
 const IN_FLIGHT_BYTES_MAX = 1024 * 1024;
+/** The longest wait of rule C8. */
+const HEDGE_MS_MAX = 10_000;
+
+interface Attempt {
+  readonly exchange: Exchange;
+  readonly abandon: () => void;
+  /** From when a second attempt may run beside this one. */
+  readonly hedgeAtMs: number;
+}
 
 interface Query<Link> {
   readonly call: LogCall;
-  /** How to abandon its attempt on each link. One at a replica that the client has left may only be slow. */
-  readonly attempts: Map<Link, () => void>;
+  /** Its attempt on each link. One at a replica that the client has left may only be slow. */
+  readonly attempts: Map<Link, Attempt>;
   failures: number;
   retryAtMs: number;
 }
 
-export class QuerySender<Link extends LogChannel> {
+export class QuerySender<Link extends QueryChannel> {
   readonly queue = new CallQueue(
     () => this.sent.keys(),
     (call) => this.onSettled(call),
@@ -46,7 +64,7 @@ export class QuerySender<Link extends LogChannel> {
   pump(nowMs: number): void {
     const link = this.host.current;
     if (link?.isReady !== true) return;
-    for (const query of this.unsent) if (nowMs >= query.retryAtMs) this.send(link, query, nowMs);
+    for (const query of this.unsent) if (this.mayRepeat(query, nowMs)) this.send(link, query, nowMs);
     for (let call; (call = this.queue.peek()) !== undefined && this.hasRoomFor(call);) {
       const query: Query<Link> = { call, attempts: new Map(), failures: 0, retryAtMs: 0 };
       this.queue.take();
@@ -62,7 +80,7 @@ export class QuerySender<Link extends LogChannel> {
     this.pump(nowMs);
   }
 
-  /** Sends the queries in flight on the active link too. */
+  /** Sends the queries in flight on the active link too, as soon as rule C8 allows. */
   resendAll(): void {
     for (const query of this.sent.values()) {
       query.retryAtMs = 0;
@@ -73,6 +91,13 @@ export class QuerySender<Link extends LogChannel> {
 
   close(code: ErrorCode, reason: string): void {
     this.queue.giveUpAll(code, reason);
+  }
+
+  private mayRepeat({ attempts, retryAtMs }: Query<Link>, nowMs: number): boolean {
+    const running = [...attempts].filter(([link, { exchange }]) => link.mayBeRunning?.(exchange));
+    return (
+      nowMs >= retryAtMs && running.length < 2 && running.every(([, { hedgeAtMs }]) => nowMs >= hedgeAtMs)
+    );
   }
 
   private hasRoomFor({ size }: LogCall): boolean {
@@ -89,7 +114,7 @@ export class QuerySender<Link extends LogChannel> {
     this.sent.delete(call);
     this.unsent.delete(query);
     this.sentBytes -= call.size;
-    for (const abandon of query.attempts.values()) abandon();
+    for (const { abandon } of query.attempts.values()) abandon();
     if (this.queue.length > 0) this.host.wake();
   }
 
@@ -113,9 +138,12 @@ export class QuerySender<Link extends LogChannel> {
       query.retryAtMs = retryAtMs;
       this.unsent.add(query);
     };
-    attempts.set(
-      link,
-      link.request({ type: 'query', name: call.id, args: call.bytes }, { onResponse, onLost }, nowMs),
-    );
+    const exchange = { onResponse, onLost };
+    const abandon = link.request({ type: 'query', name: call.id, args: call.bytes }, exchange, nowMs);
+    attempts.set(link, {
+      exchange,
+      abandon,
+      hedgeAtMs: nowMs + Math.min(HEDGE_MS_MAX, (call.deadlineMs - nowMs) / 2),
+    });
   }
 }

@@ -54,14 +54,18 @@ export class EntryFollower {
     let reason = '';
     for (let round = 0; ; round += 1) {
       const tried = new Set(lacking.keys());
-      for (let next; (next = this.nextReplica(tried)) !== null;) {
-        tried.add(next.id);
-        const answer = await this.ask(next.link, request);
+      for (const link of this.linksToTry(tried)) {
+        const answer = await this.ask(link, request);
         if (!(answer instanceof KvdError)) return answer;
         this.moveTo(null);
-        if (LACKING.has(answer.code)) lacking.set(next.id, answer);
-        else if (TEMPORARY.has(answer.code)) reason = answer.message;
-        else throw answer;
+        const id = link.welcome?.replicaId ?? 0;
+        tried.add(id);
+        if (LACKING.has(answer.code)) lacking.set(id, answer);
+        else if (!TEMPORARY.has(answer.code)) throw answer;
+        else {
+          reason = answer.message;
+          driver.connector.failOverIfUnavailable(link, answer.code, false);
+        }
       }
       const waitedMs = driver.now() - startMs;
       // The error that skips the fewest commands comes first.
@@ -87,18 +91,23 @@ export class EntryFollower {
     return this.driver.connector.endpointList.members.filter(({ role }) => role !== 'witness');
   }
 
-  /** It prefers the reader's own link, and then the client's active one. */
-  private nextReplica(tried: ReadonlySet<number>): { readonly id: number; readonly link: LogLink } | null {
+  /** One round: the reader's own link, the client's active one, whatever else answers at that address, and then each member. */
+  private *linksToTry(tried: Set<number>): Generator<LogLink> {
+    const { connector } = this.driver;
+    const isUntried = (link: LogLink | null): link is LogLink =>
+      link?.isLost === false && link.welcome !== null && !tried.has(link.welcome.replicaId);
     this.checkOpen();
-    for (const link of [this.link, this.driver.current]) {
-      const id = link?.welcome?.replicaId;
-      if (link?.isLost === false && id !== undefined && !tried.has(id)) return { id, link };
+    if (isUntried(this.link)) yield this.link;
+    if (isUntried(connector.current)) yield connector.current;
+    const untried = this.members.filter(({ id }) => !tried.has(id));
+    const another =
+      untried.length > 0 && connector.current && connector.redial(connector.current, 'requested');
+    if (another) yield another;
+    for (const { id, address } of untried) {
+      if (isUntried(connector.current)) yield connector.current;
+      const link = tried.has(id) ? null : connector.linkTo(address);
+      if (link !== null) yield link;
     }
-    for (const { id, address } of this.members) {
-      const link = tried.has(id) ? null : this.driver.connector.linkTo(address);
-      if (link !== null) return { id, link };
-    }
-    return null;
   }
 
   private async ask(link: LogLink, request: PageRequest): Promise<Page | KvdError> {

@@ -68,6 +68,10 @@ export class LogDriver implements LogSenderHost<LogLink> {
           this.queries.resendAll();
         },
         linkLost: (link) => link.onLost(this.now()),
+        linkUnresponsive: (link) => {
+          link.onUnresponsive(this.now());
+          this.queries.resendAll();
+        },
         wake: () => this.startSweeper(),
         onClusterReplaced: ({ code, message }) =>
           void this.close(

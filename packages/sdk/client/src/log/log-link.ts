@@ -1,10 +1,14 @@
 /** A link to one replica of a log, with its outstanding requests. */
-import type { ClientRequest, ClientResponse } from '@kvd/protocol/machine';
+import { type ClientRequest, type ClientResponse, STATUS_QUERY } from '@kvd/protocol/machine';
 import { ReplicaLink } from '../connection/replica-link.js';
-import type { Exchange, LogChannel } from '../core/log-call.js';
+import type { Exchange, QueryChannel } from '../core/log-call.js';
 import type { LogSocket } from './log-socket.js';
 
-export class LogLink extends ReplicaLink<LogSocket> implements LogChannel {
+/** A query follows a ping if nothing was received for this long. A link in constant use is spared that. */
+const PING_BEFORE_QUERY_MS = 20;
+const STATUS_REQUEST = { type: 'query', name: STATUS_QUERY, args: new Uint8Array(0) } as const;
+
+export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
   readonly outstanding = new Map<number, Exchange>();
   /** How many readers of entries keep it open between their requests. */
   readers = 0;
@@ -12,6 +16,9 @@ export class LogLink extends ReplicaLink<LogSocket> implements LogChannel {
   private lastRequestId = 0;
   /** True if the last response was a refusal. A retry then does not restart the time without progress. */
   private isRefusing = false;
+  private isProbing = false;
+  /** For each query of the application, how many pings were sent before it. */
+  private readonly pingsBefore = new WeakMap<Exchange, number>();
 
   get isReady(): boolean {
     const { welcome } = this;
@@ -22,7 +29,20 @@ export class LogLink extends ReplicaLink<LogSocket> implements LogChannel {
     return this.readers > 0 || super.isInUse;
   }
 
+  override get mayBeBusy(): boolean {
+    return this.outstanding.values().some((exchange) => this.mayBeRunning(exchange));
+  }
+
+  /** A replica answers a ping as it reads it, so it has not read what follows an unanswered one. */
+  mayBeRunning(exchange: Exchange): boolean {
+    return this.isReady && this.samples >= (this.pingsBefore.get(exchange) ?? Number.POSITIVE_INFINITY);
+  }
+
   request(request: ClientRequest, exchange: Exchange, nowMs: number): () => void {
+    if (request.type === 'query' && request.name !== STATUS_QUERY) {
+      if (nowMs - this.heardMs >= PING_BEFORE_QUERY_MS) this.ping();
+      this.pingsBefore.set(exchange, this.samples + Number(this.isSampling));
+    }
     const requestId = ++this.lastRequestId;
     const { lastProgressMs } = this;
     this.outstanding.set(requestId, exchange);
@@ -50,11 +70,29 @@ export class LogLink extends ReplicaLink<LogSocket> implements LogChannel {
     this.outstanding.clear();
   }
 
+  /** Gives up on every request but the queries that the replica may be running. */
+  onUnresponsive(nowMs: number): void {
+    for (const [requestId, exchange] of this.outstanding) {
+      if (this.mayBeRunning(exchange)) continue;
+      this.outstanding.delete(requestId);
+      exchange.onLost(nowMs);
+    }
+  }
+
   protected get idleSilenceMs(): number {
     return Number.POSITIVE_INFINITY;
   }
 
-  protected sendLivenessPing(): void {
+  protected sendLivenessPing(_nextRequestId: () => number, nowMs: number): void {
     this.ping();
+    if (this.isProbing || !this.mayBeBusy) return;
+    // A replica that still serves reads is making progress, however long an asynchronous query takes.
+    this.isProbing = true;
+    const onResponse = ({ type }: ClientResponse, atMs: number): boolean => {
+      if (type === 'outcomes') this.lastProgressMs = atMs;
+      this.isProbing = false;
+      return true;
+    };
+    this.request(STATUS_REQUEST, { onResponse, onLost: () => (this.isProbing = false) }, nowMs);
   }
 }
