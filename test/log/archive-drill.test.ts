@@ -137,7 +137,7 @@ t.test(
     const model = modelOf(accepted.filter(([id]) => !skipped.includes(id)));
     t.ok(model.rejected.includes(Number(load.acknowledged.get('dependent'))));
     t.strictSame(restore({ archive: archiver.directory, skip, data: cluster.dataOf(1) }), model.rejected);
-    await cluster.startWith(1, `--listen=${cluster.addressOf(1)}`);
+    await cluster.startWith(1, `--listen=${cluster.addressOf(1)}`, `--join=${cluster.addressOf(1)}`);
     for (const id of [2, 3]) {
       await cluster.startWith(id, `--listen=${cluster.addressOf(id)}`, `--join=${cluster.addressOf(1)}`);
       await cluster.addMember(1, id);

@@ -172,7 +172,7 @@ t.test(
 
     t.comment('replica 1 keeps its database, which is ahead of the backup');
     const index = await cluster.restore(1, file);
-    await cluster.startWith(1, `--listen=${cluster.addressOf(1)}`);
+    await cluster.startWith(1, `--listen=${cluster.addressOf(1)}`, `--join=${cluster.addressOf(1)}`);
     for (const id of [2, 3]) {
       cluster.wipe(id);
       await cluster.startWith(id, `--listen=${cluster.addressOf(id)}`, `--join=${cluster.addressOf(1)}`);

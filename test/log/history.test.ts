@@ -432,7 +432,7 @@ test('a recovered log is replayed from its start, and a new member that does so 
   const { 1: first, 2: second } = optionsOf(1).peers as Record<number, string>;
   const settings = { retainBytes: 2 ** 30, log: (line: string) => events.push(line) };
   rmSync(dataOf(2), { recursive: true });
-  const survivor = await openLog({ data, listen: first, machine: new Texts(), ...settings });
+  const survivor = await openLog({ data, listen: first, join: first, machine: new Texts(), ...settings });
   const joiner = await openLog({
     id: 2,
     data: dataOf(2),

@@ -57,7 +57,7 @@ test('a reader that was past the restored point gets an error, and one at that p
   log = await openIn(t, data, { listen });
   await backupOf(log);
   await log.close();
-  log = await openIn(t, data, { listen });
+  log = await openIn(t, data, { listen, join: listen });
   await t.rejects(indexesFrom(log, 7), expected, 'after a snapshot and a restart');
   t.strictSame(await indexesFrom(log, 6), [first]);
   t.equal(await log.submit('new', { ...PATIENT, id: 'a' }), first);
@@ -200,7 +200,7 @@ test('the history of a recovered log is read and replayed across the gap', async
 
 test('the lag of a member counts commands, and not the gap', async (t) => {
   const listen = await freeAddress();
-  const log = await openIn(t, await restored(t, await oldBackup(t)), { listen });
+  const log = await openIn(t, await restored(t, await oldBackup(t)), { listen, join: listen });
   const learner = await openIn(t, emptyDirectory(t), { id: 2, listen: await freeAddress(), join: listen });
   await log.addMember(2, { learner: true });
   const lag = async () => (await log.status()).members[1]?.lagCommands;

@@ -24,7 +24,8 @@ test('a cluster of one without a port grows', async (t) => {
   await (await open(new Counter())).submit(1, PATIENT);
   await closeAll();
   const listen = '127.0.0.1:0';
-  const first = await openLog({ listen, data: dataOf(1), machine: new Counter() });
+  const address = await freeAddress();
+  const first = await openLog({ listen: address, join: address, data: dataOf(1), machine: new Counter() });
   t.teardown(() => first.close());
   const second = await openLog({
     id: 2,

@@ -54,7 +54,7 @@ t.test('the ledger is rewound to just before a wrong command, and grows back to 
   const toIndex = Number(found[0]?.['index']) - 1;
   rewind({ data, backup, toIndex, into: cluster.dataOf(2), id: 2 });
 
-  await cluster.startWith(2, `--listen=${cluster.addressOf(2)}`);
+  await cluster.startWith(2, `--listen=${cluster.addressOf(2)}`, `--join=${cluster.addressOf(2)}`);
   for (const id of [1, 3]) {
     await cluster.startWith(id, `--listen=${cluster.addressOf(id)}`, `--join=${cluster.addressOf(2)}`);
     await cluster.addMember(2, id);

@@ -56,7 +56,7 @@ for (const [name, snapshotSlots, library] of [
     t.comment('the former members even have a quorum when they find the survivor at its old address');
     const formers = await Promise.all([logs.open('1'), logs.open('3')]);
     for (const former of formers) await former.submit(1_000, PATIENT);
-    const survivor = await logs.open('2', { listen });
+    const survivor = await logs.open('2', { listen, join: listen });
     await logs.untilLogged('2', /belongs to cluster/);
     for (const former of formers) await former.submit(1_000, PATIENT);
     t.match((await formers[0].status()).members, [{ id: 1 }, { id: 2, connected: false }, { id: 3 }]);

@@ -84,7 +84,11 @@ t.test('reservations survive killed leaders and the loss of two disks', async (t
   await cluster.kill(survivor);
   for (const id of lost) cluster.wipe(id);
   t.ok(cluster.recover(survivor) > BOOKINGS);
-  await cluster.startWith(survivor, `--listen=${cluster.addressOf(survivor)}`);
+  await cluster.startWith(
+    survivor,
+    `--listen=${cluster.addressOf(survivor)}`,
+    `--join=${cluster.addressOf(survivor)}`,
+  );
   for (const id of lost) {
     await cluster.startWith(id, `--listen=${cluster.addressOf(id)}`, `--join=${cluster.addressOf(survivor)}`);
     await cluster.addMember(survivor, id);

@@ -74,15 +74,21 @@ test('a restored founder with its own address in join grows, and founds nothing 
   await t.rejects(counters.open('emptied', options), { code, message: /lists only this replica itself/ });
 });
 
-test('a cluster of one that began without a port grows at once, and then needs join', async (t) => {
+test('a cluster of one that began without a port, or from a backup, needs join to grow too', async (t) => {
   const counters = new Counters(t);
-  const [one, two] = [await freeAddress(), await freeAddress()];
-  await (await counters.open('1')).close();
-  const first = await counters.open('1', { listen: one });
-  await counters.open('2', { id: 2, listen: two, join: one });
-  await first.addMember(2, PATIENT);
-  await first.close();
-  await t.rejects(counters.open('1', { listen: one }), { code, message: /second cluster/ });
+  const portless = await counters.open('portless');
+  await restoreLog({ from: await portless.backup(PATIENT), data: counters.path('restored') });
+  await portless.close();
+  for (const name of ['portless', 'restored']) {
+    const listen = await freeAddress();
+    const founder = await counters.open(name, { listen });
+    await counters.open(`${name}-2`, { id: 2, listen: await freeAddress(), join: listen });
+    await t.rejects(founder.addMember(2, PATIENT), {
+      code: 'KVD_MEMBERS_REFUSED',
+      message: /second cluster/,
+    });
+    await (await counters.open(name, await closeToGrow(founder))).addMember(2, PATIENT);
+  }
 });
 
 /** Runs a cluster whose total is 1,000, and closes its member 1. The others keep dialing `address`. */

@@ -22,7 +22,7 @@ export function logOptionsOf<Options extends HostOptions>(
     // Used only if this replica bootstraps a cluster.
     newClusterId: randomBytes(16).toString('hex'),
     mayBootstrap: opened.mayBootstrap,
-    growthRefusal: growthRefusalOf(options, directory, opened),
+    growthRefusal: growthRefusalOf(options, directory),
     address,
   };
 }

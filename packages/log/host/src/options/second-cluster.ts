@@ -8,9 +8,8 @@
  * 2. A replica began as a cluster of one and still is, but its options name other replicas. It would lead by itself, and so
  *    might each of those, as when one backup was restored on every machine.
  */
-import type { LogDirectory } from '@kvd/log-directory';
 import { badUsage } from '../start-error.js';
-import { NO_ADDRESS, type PeerAddress } from './addresses.js';
+import type { PeerAddress } from './addresses.js';
 import type { HostOptions } from './host-options.js';
 import { formatOptions } from './option-names.js';
 
@@ -44,13 +43,8 @@ export function refuseSecondCluster(
 export function growthRefusalOf(
   options: HostOptions,
   { address, initialMembers }: Pick<StoredMembership, 'address' | 'initialMembers'>,
-  opened: Pick<LogDirectory, 'mayBootstrap' | 'initialCluster'>,
 ): string | null {
   if (!foundsAlone(options, initialMembers)) return null;
-  // Such a cluster was not founded by these options, but was given its port in order to grow. Its next start demands `join`.
-  const isRestored = !opened.mayBootstrap && initialMembers?.length === 1;
-  const beganWithoutPort = opened.initialCluster.endsWith(`=${NO_ADDRESS}`);
-  if ((isRestored || beganWithoutPort) && options.peerAddresses.length === 0) return null;
   return `restart replica ${options.id} before you add a member. In its options, ${dangerAndRemedy(options, [address], address)}`;
 }
 
