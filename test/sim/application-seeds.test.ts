@@ -447,6 +447,25 @@ finds(
   { first: 15, step: 40 },
 );
 
+finds(
+  'a power failure ends the repair of an overruled state',
+  /goes on after a wrong outcome/,
+  inReplica((replica) =>
+    alterTrustEvents(replica, (event) =>
+      event.type === 'service-overruled' ? { type: 'overruled', isAboutContents: false } : event,
+    ),
+  ),
+  STORED,
+  { first: 5, step: 10 },
+);
+finds(
+  'a replay is not compared with the agreed hash',
+  /^S12: .* has not reproduced the agreed hash/,
+  inState(({ agreedHash }) => wrap(agreedHash, 'contradictionOf', () => () => null)),
+  HOLDING,
+  { first: 35, step: 40 },
+);
+
 // History and its repair (WAL.md). Every tenth seed has bit rot, and in another tenth only one replica retains its commands.
 
 const findsWithBitRot = (name: string, expected: RegExp, overrides: ReplicaOverrides): void =>

@@ -46,6 +46,8 @@ export const LOG_CAPABILITIES = {
   'recorded-migrations': 13,
 
   // Release 0.12.0
+  /** A replica of `kvd/log` that is closing asks the leader to compare the states once more. */
+  'requested-comparisons': 14,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

@@ -21,7 +21,7 @@ export { Tracer } from './tracer.js';
 export * from './wire/peer-messages.js';
 export * from './live-trace/step.js';
 export { ApplyError, type ApplyFailure } from './state/apply-failure.js';
-export type { Divergence } from './state/digest-voting.js';
+export type { Divergence, StateDigest } from './state/digest-voting.js';
 export type { TrustEvent } from './state/state-trust.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';

@@ -19,7 +19,7 @@ import type {
   Value,
 } from '@kvd/paxos';
 import type { ClusterMs } from '@kvd/protocol';
-import type { Divergence } from './state/digest-voting.js';
+import type { Divergence, StateDigest } from './state/digest-voting.js';
 import type { LogEvent } from './log-events.js';
 import type { LeaderBallot } from './wire/batch.js';
 import type { SlotStage, Step } from './live-trace/step.js';
@@ -174,6 +174,8 @@ export interface DivergenceDetails {
    * two slots. `isLatestSlot`: the log knows no later slot to be chosen.
    */
   hashContents?(isLatestSlot: boolean): ContentHash;
+  /** A majority has had this state's digest after the slot. It may be called again for the same slot. */
+  onAgreed?(slot: Slot, index: number, digest: StateDigest): void;
   /** The service's own number for the state, by which it describes a divergence. */
   readonly index?: number;
 }
@@ -205,9 +207,11 @@ export interface SnapshotInstaller {
  * - `state-copied`: the state is a copy of a peer's, on which no majority has agreed yet.
  * - `state-contested`: states differ, and no majority has decided yet.
  * - `contents-contested`: only hashes of the contents can decide that contest.
+ * - `state-overruled`: the state is wrong, although its digest may match the majority's.
  * - `log-diverged`: the log has slots that are not the cluster's, and must be deleted.
  */
-export type StateFlag = 'state-copied' | 'state-contested' | 'contents-contested' | 'log-diverged';
+export type StateFlag =
+  'state-copied' | 'state-contested' | 'contents-contested' | 'state-overruled' | 'log-diverged';
 
 export interface StateFlags {
   has(flag: StateFlag): boolean;

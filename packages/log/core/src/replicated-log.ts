@@ -92,6 +92,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       chosenThrough: node.chosenThrough,
     });
     steps.record({ type: 'started' });
+    stateManager.divergence.start();
     loop.drain();
   }
 

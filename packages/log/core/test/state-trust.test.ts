@@ -218,7 +218,7 @@ const SCENARIOS: Record<string, { readonly startsWithLog?: true; readonly rows: 
       [reloadEnded(false), 'refuses fetch disputed'],
       [repaired(), 'refuses fetch disputed'],
       [COPY, 'refuses fetch disputed copy', '+state-copied'],
-      [loaded(true), 'refuses fetch', `-state-copied ${CLEARED}`],
+      [loaded(true), 'refuses fetch', `-state-copied ${CLEARED} -state-overruled`],
       [repaired(), 'waits'],
       [leader(7), 'waits'],
       [leader(8), 'serves'],
@@ -228,6 +228,16 @@ const SCENARIOS: Record<string, { readonly startsWithLog?: true; readonly rows: 
     rows: [
       [{ type: 'overruled', isAboutContents: true }, 'waits', '+contents-contested +state-contested'],
       ['restart', 'waits disputed'],
+    ],
+  },
+  'a state that the service has overruled stays so until a snapshot is loaded': {
+    rows: [
+      [{ type: 'service-overruled' }, 'waits', '+state-overruled +state-contested'],
+      ['restart', 'waits'],
+      [majority(9, true), 'waits'],
+      [diverged(true), 'refuses fetch disputed'],
+      [loaded(false), 'refuses fetch', `${CLEARED} -state-overruled`],
+      ['restart', 'serves'],
     ],
   },
   'a snapshot does not end a contest that has no majority': {

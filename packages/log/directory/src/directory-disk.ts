@@ -23,6 +23,7 @@ export type StorePart = 'log' | 'state';
  *     state-copied       exists while the state is a copy of a peer's, on which no majority has agreed
  *     state-contested    exists while states differ, and no majority has decided
  *     contents-contested exists while only hashes of the contents can decide that
+ *     state-overruled    exists while the state is known to be wrong, until a peer's snapshot has replaced it
  *     log-diverged       exists while the log has slots that are not the cluster's
  *     scrubbed           how far an unfinished pass of the scrubber has come
  *     log-condemned      why the next startup must quarantine everything
@@ -44,6 +45,7 @@ export type DataDirectoryPart =
   | 'state-copied'
   | 'state-contested'
   | 'contents-contested'
+  | 'state-overruled'
   | 'log-diverged'
   | 'scrubbed'
   | 'log-condemned'

@@ -419,6 +419,7 @@ async function formatDirectory<State>(context: OpenContext<State>): Promise<Dire
     'state-copied',
     'state-contested',
     'contents-contested',
+    'state-overruled',
     'log-diverged',
     'scrubbed',
     'log-condemned',

@@ -164,7 +164,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       ...listeners,
       onFailure: (failure) => {
         if (failure.kind === 'removed') this.memberChanges.onRemoved();
-        if (!this.hasStarted && 'error' in failure)
+        if (!this.hasStarted && 'error' in failure && this.handle.trust.divergence === null)
           this.fail(
             withCause(
               new KvdError('KVD_STORAGE', `the log cannot be replayed: ${failure.error.message}`),
@@ -267,11 +267,11 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     const { log, handle, state } = this;
     const { chosenThrough } = this.ports.log.recovered;
     log.start();
-    await this.until(
-      () => state === null || state.appliedThrough >= chosenThrough || handle.serving.isStateBehindLog,
-    );
+    // A state that has diverged is replaced, and not replayed.
+    const needsReplay = (): boolean => handle.trust.divergence === null && !handle.serving.isStateBehindLog;
+    await this.until(() => state === null || state.appliedThrough >= chosenThrough || !needsReplay());
     if (this.failure !== null) throw this.failure;
-    if (state !== null) checkRecovered(handle, state);
+    if (state !== null && handle.trust.divergence === null) checkRecovered(handle, state);
     // A reader finds out if that has failed.
     await state?.commands.settle().catch(() => undefined);
     this.hasStarted = true;
@@ -453,10 +453,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       this.state === null || this.state.appliedThrough >= acceptedThrough || !isCaughtUp(this.handle);
     await waitBriefly(() => (!this.mode.hasPendingCalls && isUpToDate()) || leadership.leader === 0);
     if (isGraceful) slots.announceChosenThrough();
-    const { mode, state } = this;
-    const lastIndex = state?.index ?? 0;
-    // Only agreed outcomes are final in the directory.
-    await waitBriefly(() => mode.type !== 'running' || mode.agreement.isSettled(lastIndex));
+    if (isGraceful && this.mode.type === 'running') await waitBriefly(this.mode.beginSettling());
     this.releaseMachine();
     if (isGraceful) slots.announceChosenThrough();
     // The next start recovers all that was applied, even without a quorum.

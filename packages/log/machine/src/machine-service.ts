@@ -1,7 +1,7 @@
 /** The components that work on an application's machine, and the hooks that drive them while it is in use. */
 import type { Divergence, LogHandle } from '@kvd/log-core';
 import type { Identity, Member, Slot } from '@kvd/paxos';
-import { IDEMPOTENCY_TTL_MS, KvdError } from '@kvd/protocol';
+import { IDEMPOTENCY_TTL_MS, KvdError, supports } from '@kvd/protocol';
 import { EntryReader } from './calls/entry-reader.js';
 import { OutcomeFinder } from './calls/outcome-finder.js';
 import { Reader } from './calls/reader.js';
@@ -15,7 +15,7 @@ import type { MachineMode } from './machine-mode.js';
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { ArchiveRecords } from './recovery/archive-records.js';
 import { Backups } from './recovery/backups.js';
-import { proposeHere, sendRequest } from './requests.js';
+import { isCaughtUp, proposeHere, sendRequest } from './requests.js';
 import { SnapshotHandOver } from './snapshots/snapshot-hand-over.js';
 import { FileScrubber } from './files/file-scrubber.js';
 import { IndexRepairer } from './command-index/index-repairer.js';
@@ -142,6 +142,23 @@ export class MachineService implements MachineMode {
     return this.versions.newestOf(member);
   }
 
+  /**
+   * For a replica that closes: returns whether the outcomes and the hash() of the commands so far are agreed, or cannot be agreed
+   * soon. Only then are they final in the directory.
+   */
+  beginSettling(): () => boolean {
+    const { log, state } = this.deps;
+    const { appliedThrough: slot, index } = state;
+    const needsHash = (): boolean =>
+      state.driver.hasHash &&
+      state.agreedHash.last.index < index &&
+      isCaughtUp(log) &&
+      this.agreement.hasMajority;
+    if (needsHash() && !log.leadership.isLeading && supports(log.cluster.version, 'requested-comparisons'))
+      log.peers.send<Message>(log.leadership.leader, { type: 'comparison-request', slot });
+    return () => (!needsHash() || log.state.hasCompared(slot)) && this.agreement.isSettled(index);
+  }
+
   resumeQueuedWork(): void {
     const { log, state } = this.deps;
     state.commands.trim(log.slots.deletingThrough, log.slots.durableChosenThrough);
@@ -257,6 +274,7 @@ export class MachineService implements MachineMode {
     else if (message.type === 'index-query') this.indexRepairer.onQuery(from.replicaId, message);
     else if (message.type === 'index-reply') this.indexRepairer.onReply(from.replicaId, message);
     else if (message.type === 'divergence-report') this.divergenceReports.onReport(from);
+    else if (message.type === 'comparison-request') this.deps.log.state.hasCompared(message.slot);
     else if (message.type === 'votes') this.agreement.onVotes(from, message);
     else if (message.type === 'votes-query') this.agreement.onQuery(from, message);
     else if (message.type === 'votes-reply') this.agreement.onReply(from, message);

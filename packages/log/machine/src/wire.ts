@@ -186,6 +186,8 @@ const MESSAGES = {
   'votes-reply': [71, { ...indexRange, ...votes, agreed: runsCodec }],
   /** The sender awaits its repair (divergence-reports.ts). Requires the capability `agreed-outcomes`. */
   'divergence-report': [72, {}],
+  /** Asks the leader for a comparison of states that covers the slot. Requires the capability `requested-comparisons`. */
+  'comparison-request': [73, { slot: uint('slot') }],
   /** Asks for the outcome of a client's call (client-submitter.ts). Requires the capability `client-sessions`. */
   'result-query': [80, { ...sessionFields, sequence: uint('sequence') }],
   /** The outcome is empty if the sender lacks it too. */

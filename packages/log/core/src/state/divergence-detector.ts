@@ -127,10 +127,21 @@ export class DivergenceDetector {
     trust.dispatch({ type: 'service-contested', index, slot: ports.state.appliedThrough });
   }
 
+  /** Resumes the repair of a state that an earlier process has found overruled. */
+  start(): void {
+    const { trust, ports, node } = this.deps;
+    if (trust.current.confirmation.type !== 'overruled') return;
+    const index = ports.state.index ?? 0;
+    this.onDiverged({ isSplit: false, isLogIntact: true, slot: node.chosenThrough, index, agreedIndex: 0 });
+  }
+
   onServiceDiverged(index: number, isSplit: boolean): void {
-    const { trust, ports, hasUsableState } = this.deps;
+    const { trust, ports, node, hasUsableState } = this.deps;
     if (!hasUsableState()) return;
-    if (!isSplit) trust.dispatch({ type: 'overruled', isAboutContents: false });
+    // Without a peer that could send a snapshot, only the operator can replace the state.
+    const members = node.configurations.latest?.configuration.members ?? [];
+    if (!isSplit && members.filter(({ role }) => role !== 'witness').length > 1)
+      trust.dispatch({ type: 'service-overruled' });
     const slot = ports.state.appliedThrough;
     this.onDiverged({ isSplit, isLogIntact: true, slot, index, agreedIndex: index - 1 });
   }
@@ -221,7 +232,9 @@ export class DivergenceDetector {
       own.contentHash !== 'unavailable' &&
       own.digest.contents === majority.contents &&
       trust.isDecisive(majority);
-    if (isFullMatch) trust.dispatch({ type: 'agreed', slot, index: own.index });
+    if (!isFullMatch) return;
+    trust.dispatch({ type: 'agreed', slot, index: own.index });
+    this.deps.ports.state.onAgreed?.(slot, own.index, own.digest);
   }
 
   private takeDigest(slot: Slot): OwnDigest {

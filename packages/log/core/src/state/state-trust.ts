@@ -112,6 +112,8 @@ export type TrustEvent =
   /** The service has found a difference at `index`, with the state at `slot`. A null index ends that contest. */
   | { readonly type: 'service-contested'; readonly index: number | null; readonly slot: Slot }
   | { readonly type: 'overruled'; readonly isAboutContents: boolean }
+  /** The same by the service's own comparison, which a restart may be unable to repeat. */
+  | { readonly type: 'service-overruled' }
   /** The leader's digest at the slot, which no voter contradicts, does not conflict with this state. */
   | { readonly type: 'matched-leader'; readonly slot: Slot }
   /** Nor does the majority's. `hasContents` is true if both digests include a hash of the contents. */
@@ -179,6 +181,7 @@ export function initialTrust(
     const contest = { slot: through, isAboutContents: hasFlag('contents-contested') };
     confirmation = { type: 'contested', contest, through };
   }
+  if (hasFlag('state-overruled')) confirmation = { type: 'overruled' };
   return {
     health: { type: 'trusted', probationTicks: 0 },
     confirmation,
@@ -233,6 +236,13 @@ export function transition(trust: StateTrust, event: TrustEvent): Transition {
     // An overruled replica restarts as contested.
     case 'overruled':
       return change(trust, { confirmation: { type: 'overruled' } }, recordContest(event.isAboutContents));
+    // Rule: such a state stays overruled until a peer's snapshot is loaded.
+    // Why it matters: its digest may match, and a replay may begin with a snapshot that is already wrong.
+    case 'service-overruled':
+      return change(trust, { confirmation: { type: 'overruled' } }, [
+        write('state-overruled', true),
+        ...recordContest(false),
+      ]);
     case 'matched-leader':
       if (confirmation.type !== 'unconfirmed' || event.slot < confirmation.through) return stay(trust);
       return change(trust, { confirmation: CONFIRMED });
@@ -365,6 +375,7 @@ function onSnapshotLoaded(
   return change(next, { health, confirmation: { type: 'unconfirmed', through } }, [
     ...effects,
     ...CLEAR_CONTEST,
+    write('state-overruled', false),
   ]);
 }
 

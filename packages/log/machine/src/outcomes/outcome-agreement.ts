@@ -65,12 +65,17 @@ export class OutcomeAgreement {
 
   /** True unless the outcome of this command, or of an earlier one, may be agreed in a moment. */
   isSettled(index: number): boolean {
-    const { log, voters } = this;
     const recent = { first: (this.recentIndexes[0] as number) + 1, end: index + 1 };
     if (this.isClosed || this.state.outcomes.votes.known.rangesIn(recent).length === 0) return true;
+    return !this.hasMajority;
+  }
+
+  /** True if a majority of the voters with a state is connected. */
+  get hasMajority(): boolean {
+    const { log, voters } = this;
     const isUp = ({ replicaId: id }: Member): boolean =>
       id === log.identity.replicaId || log.peers.versionOf(id) !== null;
-    return voters.filter(isUp).length < majorityOf(voters.length);
+    return voters.filter(isUp).length >= majorityOf(voters.length);
   }
 
   /** Resolves when isSettled() holds, which takes at most AGREEMENT_MS for a command that is applied. */

@@ -66,7 +66,10 @@ export class OutcomeLedger {
     this.unjournaled = Math.min(this.unjournaled, firstIndex);
     if (firstIndex >= this.agreed.known.end) return;
     const [index] = this.votes.differencesFrom(this.agreed, rangeOf(run));
-    if (index !== undefined) throw contradiction(index, this.votes.get(index) as RecordedOutcome);
+    if (index === undefined) return;
+    // A machine's own storage keeps that outcome, and the next start does not compute it again.
+    if (this.hasOwnStorage) this.setDisputed(index);
+    throw contradiction(index, this.votes.get(index) as RecordedOutcome);
   }
 
   /** Called for a command that the machine already had. */

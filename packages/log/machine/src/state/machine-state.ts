@@ -9,6 +9,7 @@ import type {
   LogSlots,
   SnapshotInstaller,
   SnapshotReader,
+  StateDigest,
   StateMachine,
 } from '@kvd/log-core';
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
@@ -24,6 +25,7 @@ import type { IdTable } from '../deduplication/id-table.js';
 import { from } from '../outcomes/index-set.js';
 import { InitialSnapshot } from '../snapshots/initial-snapshot.js';
 import { type EncodedTimer, MachineDriver, MachineError } from '../driver/machine-driver.js';
+import { AgreedHash } from './agreed-hash.js';
 import { Metadata } from './metadata.js';
 import { OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { ReplayGuard } from './replay-guard.js';
@@ -45,6 +47,7 @@ export class MachineState implements StateMachine, StateParts {
   readonly commands: CommandIndex;
   readonly journal: ApplyJournal;
   readonly outcomes: OutcomeLedger;
+  readonly agreedHash: AgreedHash;
   readonly guard: ReplayGuard;
   readonly schedule: SnapshotSchedule;
   readonly snapshots: SnapshotStore;
@@ -90,6 +93,7 @@ export class MachineState implements StateMachine, StateParts {
       },
       onDamaged: (reason) => ports.trace.event('warn', 'file-damaged', { reason }),
     });
+    this.agreedHash = new AgreedHash(ports.files);
     this.guard = new ReplayGuard(identity, this.driver);
     this.guard.onMembers(configurations.at(-1)?.configuration.members ?? []);
     this.sessionIdleMs = options.sessionIdleMs ?? SESSION_IDLE_MS;
@@ -114,6 +118,7 @@ export class MachineState implements StateMachine, StateParts {
     await this.driver.recover();
     await this.commands.open(Number.POSITIVE_INFINITY);
     await this.outcomes.recover();
+    if (this.driver.hasHash) await this.agreedHash.recover();
     const isStuck = await this.stuckIndex.check();
     // Nothing tells which state a machine in memory is in. One with storage need not store the index of a rejected command.
     await this.loader.load(this.driver.hasOwnStorage && !isStuck ? 'changedIndex' : 'always');
@@ -133,7 +138,7 @@ export class MachineState implements StateMachine, StateParts {
     this.writer.cancel();
     return queue.idle.then(async () => {
       this.journal.rotate();
-      await Promise.all([commands.idle, this.outcomes.idle]);
+      await Promise.all([commands.idle, this.outcomes.idle, this.agreedHash.idle]);
     });
   }
 
@@ -173,6 +178,24 @@ export class MachineState implements StateMachine, StateParts {
     return this.isAtSlotBoundary
       ? this.hasher.hash(this.metadata.head, isLatestSlot)
       : { type: 'unavailable' };
+  }
+
+  onAgreed(slot: Slot, index: number, digest: StateDigest): void {
+    if (!this.queue.isClosed) this.agreedHash.onAgreed(slot, index, digest);
+  }
+
+  /** Called after the slot of the agreed hash. Only commands that this process has applied are checked. @throws MachineError */
+  private checkAgreedHash(): void {
+    const { driver, index, stateHash: chain } = this;
+    const hash = driver.baseIndex < index ? this.hashContents(true) : null;
+    const error = this.agreedHash.contradictionOf({
+      chain,
+      contents: hash?.type === 'computed' ? hash.hex : null,
+    });
+    if (error === null) return;
+    // The machine's own storage has those commands now, so the next start would not notice.
+    this.queue.run(() => driver.discard()).catch(() => undefined);
+    throw error;
   }
 
   nextTimer(): EncodedTimer | null {
@@ -249,6 +272,8 @@ export class MachineState implements StateMachine, StateParts {
   get needsSnapshot(): boolean {
     const { head } = this.metadata;
     if (!this.isAtSlotBoundary || !this.mayCapture || this.initial.isWriting) return false;
+    // A replay that the agreed hash has yet to confirm must not become the base of later ones.
+    if (head.slot < Math.min(this.agreedHash.last.slot, this.ports.log.recovered.chosenThrough)) return false;
     // The last two cases let a later version of the program recover without a peer.
     return this.schedule.isDue(
       this.durableThrough < head.preparedSlot ||
@@ -307,6 +332,7 @@ export class MachineState implements StateMachine, StateParts {
 
   private onSlotFinished(value: Value): void {
     this.unfinishedSlot = null;
+    if (this.metadata.head.slot === this.agreedHash.last.slot) this.checkAgreedHash();
     this.schedule.onApplied(value);
     this.stuckIndex.onApplied(this.metadata.head.changedIndex);
     const isReplaying = this.appliedThrough < this.ports.log.recovered.chosenThrough;

@@ -32,6 +32,8 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
   /** True while the task of whileLeader() runs. */
   hasLeaderTask = false;
   readonly appliedSlots = new Set<Slot>();
+  private hasChangedRule = false;
+  private hasLostPower = false;
   private readonly storages = new Map<Incarnation, Map<string, unknown>>();
 
   protected createMachine(directory: LogDirectory): Promise<HostedMachine> {
@@ -53,6 +55,7 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
       hasHash: !this.hasHashOutage('absent') || !this.disk.memory.texts.has('state-contested'),
       isHashFailing: () => this.hasHashOutage('throws'),
       acceptsWrongly: (index) => this.acceptsWrongly(index),
+      changesRule: () => this.changesRule(),
       hasStarted: () => this.replica !== null,
       guard: (run) => world.guard(run),
       perform: (work) => this.perform(processNumber, work),
@@ -71,8 +74,14 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
     return true;
   }
 
+  private changesRule(): boolean {
+    if (this.world.plan.changedRuleMs === undefined || this.isUp || this.hasChangedRule) return false;
+    this.hasChangedRule = true;
+    return true;
+  }
+
   protected override get mayLoseUnsynced(): boolean {
-    return this.world.plan.wrongOutcome === undefined;
+    return this.world.plan.wrongOutcome === undefined || this.hasLostPower;
   }
 
   /** True if the next process runs the new program. The previous one must first have left some state. */
@@ -114,6 +123,8 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
   /** Runs a task that checks the promises of whileLeader(). It takes a while to end. */
   protected override onStarted(replica: MachineReplica<NumberedCommand>): void {
     const { world, name, machine, processNumber } = this;
+    if (world.plan.changedRuleMs !== undefined && machine?.isCorrupt === true)
+      throw safety('S12', `${name} starts although its replay has not reproduced the agreed hash`);
     replica.whileLeader(async (signal) => {
       if (!this.isAlive(processNumber)) return;
       world.guard(() => {
@@ -144,6 +155,15 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
   protected override onDiverged(isOverruled: boolean): void {
     const { plan, corruption } = this.world;
     if (isOverruled) corruption.onOverruled(this);
+    if (this.hasLostPower) return;
+    if (
+      isOverruled &&
+      this.machine?.hasWrongOutcome === true &&
+      this.world.checks.application.usesStorage === true
+    ) {
+      this.hasLostPower = true;
+      this.after(0, () => this.crash('all'));
+    }
     if (plan.faults.some(({ kind }) => kind === 'diverge') || this.machine?.hasWrongOutcome === true) return;
     throw safety(
       'false-alarm',
@@ -163,11 +183,22 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
     const { upgradesTo } = checks.application;
     if (error.code === 'KVD_MACHINE_FAILED' && this.world.commands.mayBeWrong(this.name, error.index ?? 0))
       return true;
+    if (error.code === 'KVD_MACHINE_FAILED' && this.contradictsAgreedHash(error.index ?? 0)) return true;
     if (error.code !== 'KVD_MACHINE_FAILED' || upgradesTo === undefined) return false;
     // A new version waits for all members, but for no other replica. The first version of a cluster waits for none.
     const isMember = chain.members.some(({ incarnation }) => incarnation === this.identity?.incarnation);
     if (this.machine?.version === upgradesTo) return !isMember && chain.everIncluded(this.identity);
     return !isMember || checks.reference.commands.every(({ context }) => context.version === upgradesTo);
+  }
+
+  /** If the state on which the majority had agreed was the corrupt one, the operator accepts that of the replay. */
+  private contradictsAgreedHash(index: number): boolean {
+    const { machine, agreedHashIndex } = this;
+    if (machine === null || index === 0 || index !== agreedHashIndex) return false;
+    if (machine.isCorrupt) return true;
+    if (!this.world.plan.faults.some(({ kind }) => kind === 'diverge')) return false;
+    this.deleteFile('agreed-hash');
+    return true;
   }
 
   private perform<T>(processNumber: number, work: () => Promise<T>): Promise<T> {

@@ -23,6 +23,8 @@ import { readAll } from './snapshot-bytes.js';
 const RESTORING = 'half restored';
 /** The key in a machine's storage that exists while its state is corrupt. */
 const CORRUPT = 'corrupt';
+/** The key in a machine's storage that exists from a wrong outcome until the next restore. */
+const WRONG_OUTCOME = 'wrong outcome';
 /** The key in a machine's storage with the last version to which its state was migrated, in whole or in part. */
 const MIGRATED = 'migrated to';
 
@@ -36,6 +38,8 @@ export interface HostingProcess {
   isHashFailing(): boolean;
   /** True if the machine is to accept this command, which it has rejected. */
   acceptsWrongly(index: number): boolean;
+  /** True if this command is to leave another state than it did before a restart. */
+  changesRule(): boolean;
   /** False while the log is being opened and replayed. */
   hasStarted(): boolean;
   guard(run: () => void): void;
@@ -51,8 +55,6 @@ export class HostedMachine implements Machine<NumberedCommand> {
   readonly upgrade?: (position: UpgradeContext) => void;
   readonly hash?: (position: StatePosition) => string | undefined;
   readonly nextTimer?: () => Timer<NumberedCommand> | undefined;
-  /** True from a wrong outcome until the next restore. */
-  hasWrongOutcome = false;
   private wasAskedForIndex = false;
   private readonly unreadSnapshots = new Set<() => Promise<Buffer>>();
 
@@ -85,6 +87,10 @@ export class HostedMachine implements Machine<NumberedCommand> {
             ? undefined
             : { atMs: timer.atMs, command: [TIMER, timer.command, timer.atMs] };
         });
+  }
+
+  get hasWrongOutcome(): boolean {
+    return this.process.storage.has(WRONG_OUTCOME);
   }
 
   /** A part of the state beside the application's, which a fault changes. Hashes, snapshots and storage contain it. */
@@ -152,9 +158,10 @@ export class HostedMachine implements Machine<NumberedCommand> {
       process.commands.onApply(process.name, command, context);
       outcome = this.checked.apply(context.index);
     });
+    if (this.hash !== undefined && process.changesRule()) this.isCorrupt = true;
     if (outcome.type === 'returned') return outcome.value;
     if (!process.acceptsWrongly(context.index)) throw new Rejection(outcome.message);
-    this.hasWrongOutcome = true;
+    process.storage.set(WRONG_OUTCOME, true);
     return undefined;
   }
 
@@ -222,7 +229,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
     process.storage.delete(RESTORING);
     process.storage.set(MIGRATED, context.version);
     this.isCorrupt = snapshot[0] === 1;
-    this.hasWrongOutcome = false;
+    process.storage.delete(WRONG_OUTCOME);
   }
 
   /** A simulated crash closes no real file. Reading a snapshot to its end does. */

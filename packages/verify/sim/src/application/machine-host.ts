@@ -2,7 +2,7 @@
 import { openMemoryMachineDirectory } from '@kvd/data-directory';
 import { WitnessState } from '@kvd/log-core';
 import type { LogDirectory } from '@kvd/log-directory';
-import { type Machine, type MachineOptions, MachineReplica } from '@kvd/machine';
+import { type Machine, type MachineOptions, MachineReplica, MachineState } from '@kvd/machine';
 import type { Slot, Value } from '@kvd/paxos';
 import { BufferPool, type KvdError } from '@kvd/protocol';
 import { MemoryContent } from '@kvd/storage';
@@ -53,6 +53,15 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
 
   /** Called when the replica finds that its state differs from the others'. `isOverruled`: they have a majority. */
   protected onDiverged(_isOverruled: boolean): void {}
+
+  protected get agreedHashIndex(): number {
+    return this.state instanceof MachineState ? this.state.agreedHash.last.index : 0;
+  }
+
+  /** As an operator does. */
+  protected deleteFile(name: string): void {
+    this.files?.put(name, null);
+  }
 
   /** Pauses the process, stops its steady clock, and cuts its network. */
   suspend(forMs: number): void {

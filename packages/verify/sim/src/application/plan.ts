@@ -47,9 +47,11 @@ export interface ApplicationPlan extends Plan {
   readonly hashOutages?: readonly HashOutage[];
   /**
    * After this time, the replica's machine once accepts a command that it should reject: a new one, or with `isInReplay`
-   * one that it has rejected before a restart. No disk loses anything in such a run.
+   * one that it has rejected before a restart. A machine with storage loses its power when it is overruled.
    */
   readonly wrongOutcome?: { readonly replica: number; readonly fromMs: number; readonly isInReplay: boolean };
+  /** The only replica is stopped at this time, and its next replay gives another hash(). */
+  readonly changedRuleMs?: number;
 }
 
 export interface HashOutage {
@@ -68,7 +70,8 @@ export function applicationPlan(
   const hasContestedState = upgradesTo === undefined && seed % 10 === 9;
   const hasWrongOutcome = upgradesTo === undefined && seed % 10 === 5;
   const isInReplay = hasWrongOutcome && !usesStorage && seed % 40 === 15;
-  const size = isInReplay ? 1 : 3;
+  const hasChangedRule = hasWrongOutcome && !usesStorage && seed % 40 === 35;
+  const size = isInReplay || hasChangedRule ? 1 : 3;
   const shape: PlanShape = {
     ...drawShape(
       random,
@@ -89,6 +92,7 @@ export function applicationPlan(
   const faultRandom = new FaultRandom(seed, 'faults', shape);
   const base = { ...shape, seed, scenario: 'application', operations: [], ...drawSettings(seed) };
   if (hasRemovedMember) return withRemovedMember(base, faultRandom);
+  if (hasChangedRule) return withChangedRule(base, faultRandom);
   if (hasWrongOutcome) return withWrongOutcome(base, faultRandom, isInReplay);
   if (hasContestedState) return withContestedState(base, faultRandom);
   if (upgradesTo === undefined && seed % 10 === 7) return withBitRot(base, faultRandom);
@@ -222,6 +226,15 @@ function withWrongOutcome(
     wrongOutcome: { replica, fromMs, isInReplay },
     faults: isInReplay ? [restart] : clusterFaults,
   };
+}
+
+function withChangedRule(
+  base: Omit<ApplicationPlan, 'faults' | 'newProgramMs'>,
+  random: FaultRandom,
+): ApplicationPlan {
+  const changedRuleMs = random.between(2000, 4000);
+  const faults: Fault[] = [{ kind: 'stop', replica: 1, downMs: 1, atMs: changedRuleMs }];
+  return { ...base, snapshotSlots: 10_000, suspendProbability: 0, newProgramMs: [], changedRuleMs, faults };
 }
 
 function drawHashOutages(random: FaultRandom): HashOutage[] {

@@ -62,7 +62,7 @@ export class VirtualFiles implements MachineFiles {
       this.put(name, bytes.subarray(0, this.random.integer(0, bytes.length)));
   }
 
-  private put(name: string, value: Buffer | null): void {
+  put(name: string, value: Buffer | null): void {
     this.content.apply([{ key: Buffer.from(name), value }]);
   }
 
