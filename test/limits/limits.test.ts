@@ -7,9 +7,13 @@ import { connect } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { compare, KvdError, op } from '@kvd/client';
 import { parseCommandLine } from '@kvd/daemon';
+import { dialWebSocket } from '@kvd/socket';
 import {
   attemptEnd,
   type Command,
+  encodeClientHello,
+  encodeRequest,
+  EXTENDED_WELCOME_HEADER,
   isExemptFromQuota,
   NO_ORIGIN,
   recordStepOperation,
@@ -23,6 +27,7 @@ import { parseTopology } from '../../packages/tools/kvctl/src/cluster/topology.j
 import { envVariable } from '../../packages/tools/kvctl/src/program/emit-each.js';
 import { Counters } from '../log/support/counters.js';
 import { kvctlBin, runProgram } from '../support/cluster.js';
+import { until } from '../support/kvd-process.js';
 import { IS_FULL_RUN } from '../support/scale.js';
 import {
   BAD_REQUEST,
@@ -583,6 +588,38 @@ const CASES: Readonly<Record<string, (...figures: number[]) => Case | readonly C
   'concurrent scans, searches, history reads and restores': () =>
     testedBy(`${DAEMON}/http.test.ts`, 'scans above the concurrency limit are queued'),
   'large bodies in transit': () => testedBy(`${DAEMON}/body.test.ts`, 'stalled large uploads do not block'),
+  'unread responses': (max) => [
+    testedBy(`${DAEMON}/client-listener.test.ts`, 'unread responses of all clients together'),
+    check(async (t) => {
+      await kv.put('unread', new Uint8Array(1e6));
+      const get = {
+        type: 'get',
+        ...PATIENT,
+        consistency: 'stale',
+        key: bytes('unread'),
+        revision: 0,
+      } as const;
+      const hello = encodeClientHello({ type: 'client-hello', protocolVersion: 1, clusterId: '', name: '' });
+      const frame = Buffer.concat([hello, ...times(60, (at) => encodeRequest(at + 1, get))]);
+      const options = { headers: { [EXTENDED_WELCOME_HEADER]: '1' } };
+      const sockets = times(Math.ceil((10 * max) / 60e6), () =>
+        dialWebSocket(replica.cluster.endpoints[0] ?? '', '/client', options, null).on(
+          'error',
+          () => undefined,
+        ),
+      );
+      await Promise.all(sockets.map((ws) => once(ws, 'open')));
+      for (const ws of sockets) {
+        ws.pause();
+        ws.send(frame);
+      }
+      const read = () => replica.http('/v1/kv/unread').then(() => 'served', String);
+      await until(async () => (await read()).includes('KVD_OVERLOADED'), 'a refusal');
+      await until(async () => (await read()) === 'served', 'the eviction of the stalled clients');
+      t.pass();
+      for (const ws of sockets) ws.terminate();
+    }),
+  ],
   'path and headers': (max) =>
     // A client that is still sending when the replica closes the connection may not see the response.
     bound(

@@ -1,8 +1,11 @@
 /** The functions in the option `clients` fail closed, show a caller no stored data, and never hide an earlier result. */
 import { once } from 'node:events';
 import { KvdError } from '@kvd/client';
+import type { QueryContext } from '@kvd/log-library';
 import { test } from 'tap';
-import { ClientLogs, post } from './support/client-logs.js';
+import { until } from '../support/kvd-process.js';
+import { ClientLogs, metricOf, post } from './support/client-logs.js';
+import { rawClient } from './support/raw-client.js';
 
 test('only true admits a command', async (t) => {
   const logs = new ClientLogs(t);
@@ -63,4 +66,36 @@ test('a command that is repeated with its id gets its first outcome, although th
   t.match(await Promise.allSettled(calls), [{ reason: refused }, { value: 1 }, { reason: refused }]);
   await t.rejects(client.submit('a', { id: 'new' }), refused);
   t.equal((await leader.status()).index, 2);
+});
+
+test('a query ends at its timeout, or when its caller has gone', async (t) => {
+  const logs = new ClientLogs(t);
+  const signals: AbortSignal[] = [];
+  const wait = (_args: unknown, _caller: unknown, { signal }: QueryContext) => {
+    signals.push(signal);
+    return new Promise(() => undefined);
+  };
+  const log = await logs.openOne({ clients: { check: () => true, queries: { wait } } });
+  const begun = async (count: number): Promise<AbortSignal> => {
+    await until(() => signals.length === count, 'the query');
+    return signals[count - 1] as AbortSignal;
+  };
+  const aborted = (signal: AbortSignal) => until(() => signal.aborted, 'the signal');
+  t.match(await post(log, 'queries/wait', '1', { 'Kvd-Timeout-Ms': '500' }), { code: 'KVD_TIMEOUT' });
+  t.match((await begun(1)).reason, { code: 'KVD_TIMEOUT' });
+
+  const leaving = new AbortController();
+  const init = { method: 'POST', headers: { 'Kvd-Timeout-Ms': '600000' }, signal: leaving.signal };
+  fetch(`http://${log.address}/v1/log/queries/wait`, init).catch(() => undefined);
+  const overHttp = await begun(2);
+  t.notOk(overHttp.aborted);
+  leaving.abort();
+  await aborted(overHttp);
+
+  const { ws, request } = await rawClient(log);
+  void request({ type: 'query', name: 'wait', args: new Uint8Array(0) });
+  const overWebSocket = await begun(3);
+  ws.terminate();
+  await aborted(overWebSocket);
+  await until(async () => (await metricOf(log, 'kvd_machine_client_pending_bytes')) === 0, 'the release');
 });

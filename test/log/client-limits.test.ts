@@ -123,3 +123,14 @@ test('while a client reads nothing, its results stay in its session, and it then
   await until(() => receivedBytes > 48_000_000, 'the results');
   await untilMetric(log, 'pending_bytes', (total) => total === 0);
 });
+
+test('small commands in chunks count by their size', async (t) => {
+  const log = await new ClientLogs(t).openOne();
+  const options = { method: 'POST', agent: false, headers: { 'Kvd-Timeout-Ms': 60_000 } };
+  const requests = Array.from({ length: 100 }, () =>
+    request(`http://${log.address}/v1/log/commands`, options),
+  );
+  await Promise.all(requests.map((each) => new Promise((resolve) => each.write('1', resolve))));
+  const responses = await Promise.all(requests.map((each) => once(each.end('2'), 'response')));
+  t.strictSame(new Set(responses.map(([response]) => response.resume().statusCode)), new Set([200]));
+});

@@ -19,6 +19,7 @@ export { identifier } from './msgpack/identifier-codec.js';
 export { MsgpackReader, type ReaderPurpose } from './msgpack/msgpack-reader.js';
 export { MsgpackWriter } from './msgpack/msgpack-writer.js';
 export * from './msgpack/packed.js';
+export * from './json/json-nesting.js';
 export * from './json/json-object.js';
 export {
   changesMembers,

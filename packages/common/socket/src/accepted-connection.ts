@@ -1,6 +1,6 @@
 /**
  * A replica's end of one client's WebSocket, for the store and for a log: the handshake and its timeout, liveness, coalescing,
- * backpressure and closing. A subclass decodes the messages, and serves them.
+ * backpressure, its share of the replica's TransferBudget, and closing. A subclass decodes the messages, and serves them.
  */
 import type { Duplex } from 'node:stream';
 import { CLIENT_FRAME_BYTES_MAX, KvdError } from '@kvd/protocol';
@@ -8,10 +8,14 @@ import { WebSocket } from 'ws';
 import { FrameCoalescer } from './frame-coalescer.js';
 import type { CheckedConnection, LivenessCheck } from './liveness.js';
 import { clearTimeout, setImmediate, setTimeout } from './timers.js';
+import type { Transfer, TransferBudget } from './transfer-budget.js';
 import { asBytes, CLOSE, type CloseCode, closeCodeOf, closeReason } from './ws-conventions.js';
 
 export interface AcceptedConnectionOptions {
   readonly liveness: LivenessCheck;
+  readonly transfers: TransferBudget;
+  /** Whose share of the budget it uses. */
+  readonly owner: string;
   /** The timeout from the WebSocket upgrade to the client's hello. */
   readonly handshakeMs: number;
   /** Above this many unread bytes, nothing is read from the client until it has read half of them. */
@@ -30,6 +34,11 @@ export abstract class AcceptedConnection {
   readonly #options: AcceptedConnectionOptions;
   readonly #coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.sendFrame(frame));
   readonly #liveness: CheckedConnection;
+  /** The message that has arrived in part, and what the client has not read. */
+  readonly #input: Transfer;
+  readonly #output: Transfer;
+  /** True if a frame has ended in the chunk that was read last. */
+  #hasFrameEnded = false;
   /** Fires if the hello does not arrive in time. */
   readonly #deadline: NodeJS.Timeout;
 
@@ -37,6 +46,10 @@ export abstract class AcceptedConnection {
     this.#ws = ws;
     this.#options = options;
     this.#liveness = options.liveness.add(ws, socket, (reason) => this.terminate(reason));
+    const evict = (): void =>
+      this.terminate('its transfer has stalled while the replica was short of memory');
+    this.#input = options.transfers.input.open(options.owner, evict);
+    this.#output = options.transfers.output.open(options.owner, evict);
     this.#deadline = setTimeout(
       () => this.end(CLOSE.handshakeTimeout, 'timed out waiting for the hello'),
       options.handshakeMs,
@@ -45,6 +58,14 @@ export abstract class AcceptedConnection {
     // When a message is too large or not masked, ws itself closes the connection, and sends the client the reason.
     ws.on('error', (error) => this.#close('broken', error.message));
     ws.on('close', () => this.#close('left', 'closed'));
+    const onControlFrame = (): void => void (this.#hasFrameEnded = true);
+    ws.on('ping', onControlFrame).on('pong', onControlFrame);
+    // ws has seen each chunk before.
+    socket.on('data', (chunk: Buffer) => this.#countInput(chunk.length));
+    socket.once('close', () => {
+      this.#input.close();
+      this.#output.close();
+    });
   }
 
   /** Decodes and serves one WebSocket message. It calls refuse() if that is malformed. */
@@ -67,7 +88,12 @@ export abstract class AcceptedConnection {
   }
 
   get isBacklogged(): boolean {
-    return this.bufferedBytes > this.#options.backlogBytes;
+    return this.#output.bytes > this.#options.backlogBytes || !this.hasRoomFor(0);
+  }
+
+  /** False if the budget has no room for a response of this size. */
+  hasRoomFor(bytes: number): boolean {
+    return this.#output.hasRoomFor(bytes);
   }
 
   /** Sends the error to the client, and closes the connection. */
@@ -126,17 +152,29 @@ export abstract class AcceptedConnection {
 
   /** Sends a message together with the others of this turn of the event loop. */
   protected send(message: Uint8Array): void {
-    if (!this.isClosed) this.#coalescer.push(message);
+    if (this.isClosed) return;
+    this.#coalescer.push(message);
+    this.#output.resize(this.bufferedBytes);
   }
 
   /** Sends at once. */
   protected sendFrame(frame: Uint8Array): void {
     if (this.#ws.readyState !== WebSocket.OPEN) return;
     this.#ws.send(frame, this.#onSent);
+    this.#output.resize(this.bufferedBytes);
     this.#applyBackpressure();
   }
 
+  /** What follows the end of a frame in the same chunk is not counted. */
+  #countInput(bytes: number): void {
+    if (this.#hasFrameEnded) this.#input.resize(0);
+    else if (this.#input.tryAdd(bytes)) this.#input.noteProgress();
+    else this.terminate('too much data in incomplete messages');
+    this.#hasFrameEnded = false;
+  }
+
   #onMessage(bytes: Uint8Array, isBinary: boolean): void {
+    this.#hasFrameEnded = true;
     if (this.isClosed) return;
     this.#liveness.onActivity();
     if (isBinary) this.onFrame(bytes);
@@ -149,7 +187,9 @@ export abstract class AcceptedConnection {
   }
 
   readonly #onSent = (): void => {
-    if (!this.#ws.isPaused || this.bufferedBytes >= this.#options.backlogBytes / 2) return;
+    const { bufferedBytes } = this;
+    this.#output.resize(bufferedBytes);
+    if (!this.#ws.isPaused || bufferedBytes >= this.#options.backlogBytes / 2 || this.isBacklogged) return;
     this.#ws.resume();
     this.onResumed();
   };

@@ -9,4 +9,5 @@ export { FrameCoalescer } from './frame-coalescer.js';
 export { peerCertificateOf } from './peer-certificate.js';
 export { exactSteadyMs, steadyMs } from './steady-clock.js';
 export * from './timers.js';
+export * from './transfer-budget.js';
 export * from './ws-conventions.js';

@@ -29,9 +29,9 @@ export interface LivenessLimits {
   readonly silentMaxMs: number;
   /**
    * The limit on the bytes of partial messages across all connections. Above it, the connections with the largest ones
-   * are closed.
+   * are closed. Default: none. The connections of clients have a TransferBudget instead.
    */
-  readonly unfinishedBytesMax: number;
+  readonly unfinishedBytesMax?: number;
 }
 
 export class LivenessCheck {
@@ -64,11 +64,12 @@ export class LivenessCheck {
       entry.tick(this.limits);
       unfinishedBytes += entry.unfinishedBytes;
     }
-    if (unfinishedBytes > this.limits.unfinishedBytesMax) this.closeLargest(unfinishedBytes);
+    const { unfinishedBytesMax = Number.POSITIVE_INFINITY } = this.limits;
+    if (unfinishedBytes > unfinishedBytesMax) this.closeLargest(unfinishedBytes - unfinishedBytesMax);
   }
 
-  private closeLargest(unfinishedBytes: number): void {
-    let excess = unfinishedBytes - this.limits.unfinishedBytesMax;
+  private closeLargest(excessBytes: number): void {
+    let excess = excessBytes;
     for (const entry of [...this.entries].sort((a, b) => b.unfinishedBytes - a.unfinishedBytes)) {
       if (excess <= 0) return;
       excess -= entry.unfinishedBytes;

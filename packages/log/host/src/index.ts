@@ -2,8 +2,10 @@
 export { isLoopback } from '@kvd/socket';
 export * from './start-error.js';
 export * from './build-version.js';
+export * from './http/event-stream.js';
 export * from './http/health.js';
 export * from './http/respond.js';
+export * from './http/transfers.js';
 export * from './http/upgrades.js';
 export * from './http/web-pages.js';
 export * from './metrics/log-metrics.js';

@@ -25,7 +25,7 @@ export {
   writeRecords,
 } from '@kvd/machine';
 export { KvdError } from '@kvd/protocol';
-export type { Caller, ClientsOptions } from './clients/options.js';
+export type { Caller, ClientsOptions, QueryContext } from './clients/options.js';
 export { inspectLog, storedEntries } from './inspection/inspect-log.js';
 export type { InspectLogOptions, ReplayLogOptions, StoredEntriesOptions } from './inspection/options.js';
 export { replayLog } from './inspection/replay-log.js';

@@ -37,6 +37,7 @@ import { CLIENT_SOCKETS_MAX } from './clients/admission.js';
 import type { ClientPort } from './clients/client-port.js';
 import { errorForClient } from './clients/client-service.js';
 import { isClientRequest } from './clients/http-routes.js';
+import { PipelinedRequests } from './pipelined-requests.js';
 
 const PATHS = SERVICE_PATHS['kvd/log'];
 const HANDSHAKE_MS = 5_000;
@@ -84,6 +85,7 @@ export class PeerPort {
   readonly #options: PeerPortOptions;
   readonly #server: Server;
   readonly #tls: TlsPort | null;
+  readonly #pipelined = new PipelinedRequests();
   readonly #sockets = new Set<Socket>();
 
   constructor(options: PeerPortOptions) {
@@ -97,7 +99,9 @@ export class PeerPort {
       connectionsCheckingInterval: HANDSHAKE_MS,
     });
     this.#server.maxConnections = CONNECTIONS_MAX + (options.clients === null ? 0 : CLIENT_SOCKETS_MAX);
-    this.#server.on('request', (request, response) => this.#onRequest(request, response));
+    this.#server.on('request', (request, response) =>
+      this.#pipelined.whenFirst(request, response, () => this.#onRequest(request, response)),
+    );
     this.#server.on('upgrade', (request, socket, head) => this.#onUpgrade(request, socket, head));
     this.#tls =
       certificates === null

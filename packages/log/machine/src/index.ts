@@ -1,7 +1,12 @@
 /** Runs an application's own state machine on the replicated log, without I/O. README.md says where to begin reading. */
 export type * from './api.js';
 export { checkUnknownOutcomes, withKnownOutcome } from './calls/entry-reader.js';
-export { ClientSubmitter, type RemoteClient, type SessionRequest } from './clients/client-submitter.js';
+export {
+  ClientSubmitter,
+  type RemoteClient,
+  type Respond,
+  type SessionRequest,
+} from './clients/client-submitter.js';
 export { ClosedReplica } from './inspection/closed-replica.js';
 export { inspectBackup, inspectReplica, inspectSource } from './inspection/inspect.js';
 export { replay } from './inspection/replay.js';

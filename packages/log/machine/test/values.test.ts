@@ -1,7 +1,7 @@
 /** The limits of a command or a result: its size and its nesting. And the types of its bytes. */
 import { isDeepStrictEqual } from 'node:util';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
-import { decodeValue, encodeValue, withoutBufferPrefix } from '@kvd/protocol/machine';
+import { decodeUntrustedValue, decodeValue, encodeValue, withoutBufferPrefix } from '@kvd/protocol/machine';
 import * as fc from 'fast-check';
 import { test } from 'tap';
 
@@ -73,4 +73,44 @@ test('each byte array of a value keeps its type, and the prefix is all that tell
     }),
   );
   t.pass();
+});
+
+test("a client's bytes are accepted exactly if their value would be", async (t) => {
+  const accepts = (task: () => unknown): boolean => {
+    try {
+      task();
+      return true;
+    } catch {
+      return false;
+    }
+  };
+  const agree = (bytes: Uint8Array): boolean =>
+    accepts(() => decodeUntrustedValue(bytes, 'it')) === accepts(() => encodeValue(decodeValue(bytes)));
+  const name = fc.constantFrom(
+    'a',
+    '__proto__',
+    '\\u005f_proto__',
+    '\\ud800',
+    `\uFEFF${'a'.repeat(64)}`,
+    'toJSON',
+  );
+  const scalar = fc.constantFrom('1', '-0', '1e999', '"[[\\""', '"\\\\"', '"]]"', '[]', '{}');
+  const field = fc.tuple(name, scalar).map(([key, value]) => `"${key}":${value}`);
+  const json = fc
+    .tuple(scalar, fc.array(field, { maxLength: 3 }), fc.constantFrom(1, 97, 98, 99, 100))
+    .map(
+      ([first, fields, levels]) => `[${first},${'['.repeat(levels)}{${fields.join()}}${']'.repeat(levels)}]`,
+    );
+  fc.assert(
+    fc.property(json, (text) => agree(Buffer.from(text))),
+    { numRuns: 1_000 },
+  );
+  for (const count of [60_000, 120_000])
+    t.ok(agree(Buffer.from(`[-0${',1'.repeat(count)}]`)), `${count} floats`);
+  for (const levels of [99, 100])
+    for (const leaf of ['90', '9101', '81a16101'])
+      t.ok(
+        agree(Buffer.from(`${'929101'.repeat(levels - 1)}91${leaf}`, 'hex')),
+        `${levels} levels around ${leaf}`,
+      );
 });

@@ -17,6 +17,7 @@ import {
 } from '@kvd/store-protocol';
 import type { ReplySink, WatchSink } from '@kvd/store-service';
 import { ClientSocket, type ClientSocketOptions } from '@kvd/client/socket';
+import { TransferBudget } from '@kvd/socket';
 import { type Test, test } from 'tap';
 import { WebSocketServer } from 'ws';
 import type { ClientListenerLimits } from '../src/clients/client-connection.js';
@@ -82,6 +83,7 @@ async function startListener(
   t: Test,
   limits: Partial<ClientListenerLimits> = {},
   answer: (asked: Asked) => void = () => {},
+  transfers = new TransferBudget(1024 * MIB),
 ) {
   const asked: Asked[] = [];
   const closed: ReplySink[] = [];
@@ -109,6 +111,7 @@ async function startListener(
       members: [{ id: 1, address: 'h:1' }],
     }),
     trace: log,
+    transfers,
     limits,
   });
   const server = await listen(t, (request, socket, head) => listener.handleUpgrade(request, socket, head));
@@ -432,8 +435,7 @@ test('a client that sends no hello, sends a partial message or stays silent is d
 });
 
 test('the total size of partial messages across all clients is bounded', async (t) => {
-  const limits = { tickMs: 20, pingAfterMs: 60_000, silentMaxMs: 60_000, unfinishedBytesMax: 3 * MIB };
-  const { listener, address, log } = await startListener(t, limits);
+  const { listener, address, log } = await startListener(t, {}, undefined, new TransferBudget(2 * 3 * MIB));
   const senders = [];
   for (let i = 0; i < 5; i += 1) {
     const sender = await bareUpgraded(t, address, '/client');
@@ -477,6 +479,28 @@ test('a client that sends requests and never reads gets backpressure, then rejec
   t.ok(asked.length < 2_000, `${asked.length} of 2000 were read from it`);
   t.ok(most < 2 * limits.bufferedHardBytes, `${most} bytes waited at most`);
   t.equal(listener.stats().bufferedBytes, 0);
+});
+
+test('the unread responses of all clients together are bounded, and watches wait for room', async (t) => {
+  const transfers = new TransferBudget(2 * 8 * MIB);
+  let most = 0;
+  const answer = ({ sink, requestId }: Asked): void => {
+    sink.reply(requestId, entryOf(MIB));
+    most = Math.max(most, listener.stats().bufferedBytes);
+  };
+  const { listener, asked, watching, address } = await startListener(t, {}, answer, transfers);
+  const watcher = await bareUpgraded(t, address, '/client');
+  watcher.write(clientFrame(Buffer.concat([helloBytes(), encodeWatch(1, watchA)])));
+  await until('it watches', () => watching.length === 1);
+  const requests = Array.from({ length: 20 }, (_, i) => encodeRequest(i + 1, get('k')));
+  for (let n = 0; n < 4; n += 1) {
+    const deaf = await bareUpgraded(t, address, '/client');
+    deaf.pause().write(clientFrame(Buffer.concat([helloBytes(), ...requests])));
+  }
+  const hasRoom = (): boolean => watching[0]?.sink.hasRoomFor?.(MIB) === true;
+  await until('the budget is used up', () => asked.length === 80 && !hasRoom());
+  t.ok(most < 9 * MIB, `${most} bytes waited at most`);
+  await until('the stalled clients have made way', hasRoom);
 });
 
 test('a slow reader gets the responses that fit in the buffer, and KVD_OVERLOADED for the rest', async (t) => {

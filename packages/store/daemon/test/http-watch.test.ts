@@ -14,6 +14,7 @@ import type { WatchSink } from '@kvd/store-service';
 import { test, type Test } from 'tap';
 import type { TableRoute } from '../src/http/route.js';
 import { parseHead } from '../src/http/router.js';
+import { exchangeOf } from './exchange.js';
 import { FakeReplica } from './fake-replica.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { exceptionResponse } from '../src/http/respond.js';
@@ -62,7 +63,7 @@ async function serve(t: Test, streamsMax?: number) {
       const requester = new Requester(new FakeReplica(), tokenOf(request));
       const route = matchRoute('GET', '/v1/watch')?.route as TableRoute;
       const input = parseHead(route, request, '', (request.url ?? '').split('?')[1] ?? '');
-      streams.serve(new HttpCall(request, response, requester, input));
+      streams.serve(new HttpCall(exchangeOf(request, response), requester, input));
     } catch (error) {
       sendResponse(request, response, exceptionResponse(error));
     }

@@ -18,6 +18,7 @@ import { WallClock } from '../src/time/wall-clock.js';
 import { StepRecorder } from '../src/live/step-recorder.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { FakeClock } from './fake-clock.js';
+import { exchangeOf } from './exchange.js';
 import { FakeReplica } from './fake-replica.js';
 import { call } from './http-call.js';
 import { linesOf } from './one-replica.js';
@@ -176,8 +177,7 @@ test('a client that does not read uses a bounded amount of memory, and is droppe
   const response = new ServerResponse(request);
   new LiveStreams(hub, 1, () => null).serve(
     new HttpCall(
-      request,
-      response,
+      exchangeOf(request, response),
       new Requester(new FakeReplica()),
       parseHead(matchRoute('GET', '/v1/live')?.route as TableRoute, request, '', ''),
     ),

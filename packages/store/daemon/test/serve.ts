@@ -1,9 +1,10 @@
 /** Starts an HTTP server with a FakeReplica. It is closed when the test ends. */
+import { TransferBudget } from '@kvd/socket';
 import type { PeerStats } from '@kvd/transport';
 import type { Test } from 'tap';
 import { asFlag, type Certificates, LogMetrics, LogReaders, ProtectedMode, systemClock } from '@kvd/host';
 import { Chaos } from '../src/faults/chaos.js';
-import { DEFAULT_HTTP_LIMITS, type HttpLimits } from '../src/http/http-limits.js';
+import { DEFAULT_HTTP_LIMITS, type HttpLimits, TRANSFER_BYTES_MAX } from '../src/http/http-limits.js';
 import { HttpServer } from '../src/http/http-server.js';
 import type { OriginRules } from '../src/http/origin-check.js';
 import type { DaemonInfo } from '../src/http/routes/admin-routes.js';
@@ -104,6 +105,7 @@ export async function serve(
         authorizer: { refusalOf: () => null },
         protectedMode: new ProtectedMode({ insecure: false, tls: null, nameOf: asFlag }),
         certificates: null,
+        transfers: new TransferBudget(TRANSFER_BYTES_MAX),
         watches: new WatchStreams(replica),
         snapshots: new SnapshotStreams({
           state,

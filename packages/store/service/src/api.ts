@@ -40,6 +40,8 @@ export interface WatchSink {
   readonly token?: TokenId;
   /** The bytes buffered for sending to this client, for watches and everything else. */
   readonly bufferedBytes: number;
+  /** False while all clients together have left too much unread for this one to get more. */
+  hasRoomFor?(bytes: number): boolean;
   /** True if its watches should stay open when this replica has been without a leader for a long time. */
   readonly staysWithoutLeader?: boolean;
   notify(watchId: number, message: WatchMessage): void;

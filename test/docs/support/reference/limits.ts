@@ -1,7 +1,10 @@
 /** The tables of docs/reference/LIMITS.md. Each figure comes from the constant that enforces it. */
 import * as limits from '@kvd/store-protocol';
 import { DEFAULT_CLIENT_LISTENER_LIMITS } from '../../../../packages/store/daemon/src/clients/client-connection.js';
-import { DEFAULT_HTTP_LIMITS } from '../../../../packages/store/daemon/src/http/http-limits.js';
+import {
+  DEFAULT_HTTP_LIMITS,
+  TRANSFER_BYTES_MAX,
+} from '../../../../packages/store/daemon/src/http/http-limits.js';
 import { type Reference, row, table } from './markdown.js';
 import { constantOf } from './source.js';
 
@@ -24,7 +27,6 @@ const jsonReader = constantsIn('common/store-protocol/src/json/json-reader.ts');
 const yaml = constantsIn('tools/kvctl/src/load/yaml.ts');
 const emitEach = constantsIn('tools/kvctl/src/program/emit-each.ts');
 const script = constantsIn('tools/kvctl/src/script/operations.ts');
-const body = constantsIn('store/daemon/src/http/body.ts');
 const httpServer = constantsIn('store/daemon/src/http/http-server.ts');
 const respond = constantsIn('log/host/src/http/respond.ts');
 const logShipper = constantsIn('log/host/src/shipping/log-shipper.ts');
@@ -150,7 +152,8 @@ const SECTIONS: Readonly<Record<string, () => Record<string, string>>> = {
   http: () => ({
     'concurrent HTTP requests': `${count(DEFAULT_HTTP_LIMITS.requests)}, including at most ${count(watchRoutes('STREAMS_MAX'))} watches`,
     'concurrent scans, searches, history reads and restores': `${count(DEFAULT_HTTP_LIMITS.listings)}; further ones wait for up to ${duration(DEFAULT_HTTP_LIMITS.listingWaitMs)}`,
-    'large bodies in transit': `${size(body('BUDGET_BYTES'))} in total`,
+    'large bodies in transit': `${size(TRANSFER_BYTES_MAX / 2)} in total, with the incomplete messages of WebSockets`,
+    'unread responses': `${size(TRANSFER_BYTES_MAX / 2)} in total, with those of WebSockets; further large reads are refused`,
     'path and headers': size(httpServer('HEADER_BYTES_MAX')),
     'search text': `${size(searchRoutes('TEXT_BYTES_MAX'))}, or ${size(searchRoutes('IGNORE_CASE_BYTES_MAX'))} with \`ignore_case\``,
     'data that one search request examines': `about ${count(searchRoutes('KEYS_MAX'))} keys or ${size(searchRoutes('BYTES_MAX'))}`,

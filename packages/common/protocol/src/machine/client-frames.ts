@@ -118,6 +118,8 @@ const REQUESTS = {
     },
   ],
   'close-reader': [6, { reader: uint('reader') }],
+  /** The client no longer waits for the query with this request id. */
+  'cancel-query': [7, { query: uint('request id') }],
 } as const;
 
 const RESPONSES = {

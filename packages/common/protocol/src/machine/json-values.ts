@@ -3,12 +3,14 @@ import { isUint8Array } from 'node:util/types';
 import { KvdError } from '../errors.js';
 import { messageOf } from '../text/error-text.js';
 import { Rejection, storableCopyOf } from './rejection.js';
+import { checkJsonDepth } from './values.js';
 
 /** Every integer beyond 2^53 has at least 16 digits, and every number beyond a double's range has those or such an exponent. */
 const MAY_BE_TOO_LARGE = /\d{16}|\d[eE]\+?\d{3}/;
 
 /** It refuses a number that JSON.parse() would silently change. @throws KvdError KVD_BAD_REQUEST */
 export function parseJsonValue(text: string, what: string): unknown {
+  checkJsonDepth(text, what);
   try {
     return JSON.parse(text, MAY_BE_TOO_LARGE.test(text) ? checkNumber : undefined);
   } catch (error) {

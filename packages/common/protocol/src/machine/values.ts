@@ -17,6 +17,7 @@ import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
 import { supports } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { hiddenFieldsOf } from '../hidden-fields.js';
+import { isNestedDeeperThan } from '../json/json-nesting.js';
 import { VALUE_BYTES_MAX } from '../limits.js';
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
@@ -64,6 +65,18 @@ export type PreparedValue =
       readonly bytes: Uint8Array;
     };
 
+/** A command that is encoded already, and that later changes to its value do not affect. `submit()` takes it in place of the value. */
+export class EncodedValue {
+  readonly prepared: PreparedValue;
+
+  /** @throws KvdError as prepareValue() does */
+  constructor(value: unknown) {
+    const prepared = prepareValue(value);
+    this.prepared =
+      prepared.type === 'json' ? prepared : { ...prepared, bytes: new Uint8Array(prepared.bytes) };
+  }
+}
+
 /**
  * The result must be written before the application's code runs again. `what` names the value in errors. As in JSON,
  * `undefined` is omitted from objects, and is null elsewhere.
@@ -80,6 +93,7 @@ export function prepareValue(value: unknown, what = 'the command', limits = COMM
     const length = checkLength(prefix.length + headerBytesOf(format) + value.length, what, limits);
     return { type: 'binary', length, prefix, bytes: value };
   }
+  if (value instanceof EncodedValue) return value.prepared;
   if (isPlainJson(value, new SizeGuard(what, limits), 1)) {
     const text = JSON.stringify(value);
     const length = Buffer.byteLength(text);
@@ -204,21 +218,48 @@ export function decodeValue(bytes: Uint8Array): unknown {
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function decodeUntrustedValue(bytes: Uint8Array, what: string): unknown {
+  const text = (bytes[0] as number) < 0x80 ? utf8.decode(bytes) : null;
+  if (text === null) checkMsgpack(withoutBufferPrefix(bytes), what);
+  else checkJsonDepth(text, what);
   let value: unknown;
   try {
-    // The decoder allocates as much as a header announces.
-    if (!((bytes[0] as number) < 0x80)) {
-      const reader = new MsgpackReader(withoutBufferPrefix(bytes));
-      reader.skipValue(what, { allowsExtensions: true });
-      reader.end(what);
-    }
-    value = decodeValue(bytes);
+    value = text === null ? decodeValue(bytes) : JSON.parse(text);
   } catch (error) {
-    throw new KvdError('KVD_BAD_REQUEST', `${what} cannot be decoded: ${errorMessage(error)}`);
+    throw notDecodable(what, error);
   }
-  prepareValue(value, what);
+  if (text === null || mayBeRefused(text)) prepareValue(value, what);
   return value;
 }
+
+/** @throws KvdError KVD_BAD_REQUEST */
+export function checkJsonDepth(text: string, what: string): void {
+  if (isNestedDeeperThan(DEPTH_MAX, text)) throw tooDeep(what);
+}
+
+/** The decoder allocates as much as a header announces, and has no limit on the depth. @throws KvdError KVD_BAD_REQUEST */
+function checkMsgpack(bytes: Uint8Array, what: string): void {
+  const reader = new MsgpackReader(bytes);
+  try {
+    if (reader.skipValueUpTo(DEPTH_MAX, what)) return reader.end(what);
+  } catch (error) {
+    throw notDecodable(what, error);
+  }
+  throw tooDeep(what);
+}
+
+/**
+ * Besides the depth, prepareValue() refuses parsed JSON only for the name of a field, or for its size. Such a name is `__proto__`, or
+ * has a byte order mark or an escape. No character takes more than eight bytes once it is encoded again, as in `[-0,1,1]`.
+ */
+function mayBeRefused(json: string): boolean {
+  return 8 * json.length > VALUE_BYTES_MAX || /__proto__|\\u|\uFEFF/.test(json);
+}
+
+const notDecodable = (what: string, error: unknown): KvdError =>
+  new KvdError('KVD_BAD_REQUEST', `${what} cannot be decoded: ${errorMessage(error)}`);
+
+const tooDeep = (what: string): KvdError =>
+  new KvdError('KVD_BAD_REQUEST', `${what} has more than ${DEPTH_MAX} levels of nesting`);
 
 function copyOf(bytes: Uint8Array, isBuffer: boolean): Uint8Array {
   if (!isBuffer) return new Uint8Array(bytes);

@@ -134,12 +134,26 @@ export class MsgpackReader {
    * Skips one value of any kind, without recursion: an array of n values adds n to the count still to skip. Each value
    * takes at least one byte, so a count above the number of remaining bytes is rejected immediately.
    */
-  skipValue(what: string, { allowsExtensions = false } = {}): void {
+  skipValue(what: string): void {
     let values = 1;
     while (values > 0) {
       if (values > this.remaining) this.refuse(`${what}: the bytes end in the middle`, this.at);
-      values += this.skipOne(what, allowsExtensions) - 1;
+      values += this.skipOne(what, false) - 1;
     }
+  }
+
+  /** Like skipValue(), for an application's value, which may have extensions. Returns false as soon as it is nested too deeply. */
+  skipValueUpTo(depthMax: number, what: string): boolean {
+    /** For each open array or map, how many values remain after its end. */
+    const ends: number[] = [];
+    for (let values = 1; values > 0;) {
+      if (values > this.remaining) this.refuse(`${what}: the bytes end in the middle`, this.at);
+      const children = this.skipOne(what, true);
+      if (children > 0 && ends.push(values - 1) > depthMax) return false;
+      values += children - 1;
+      while (ends.at(-1) === values) ends.pop();
+    }
+    return true;
   }
 
   /** The bytes of the next `count` values, whatever these are. */

@@ -3,6 +3,7 @@
  * (capacity-reserve.ts), so one caller cannot lock out the others. A caller is the name in a certificate, or else an IP address.
  */
 import { hasCapacityFor, KvdError, UsageByOwner, withReserve } from '@kvd/protocol';
+import { TransferBudget } from '@kvd/socket';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -11,6 +12,7 @@ const CONNECTIONS_MAX = 1_000;
 /** What the port must allow in addition to the connections of peers. */
 export const CLIENT_SOCKETS_MAX = withReserve(CONNECTIONS_MAX);
 const READERS_MAX = 256;
+const TRANSFER_BYTES_MAX = 256 * MIB;
 /** With its reserve, it stays below the limit of `log.submit()`, which HTTP shares with the application. */
 const PENDING_BYTES_MAX = 40 * MIB;
 const CONNECTION_PENDING_BYTES_MAX = 8 * MIB;
@@ -46,6 +48,7 @@ export class Admission {
   readonly connections = new SharedLimit(CONNECTIONS_MAX, 'connections of clients');
   readonly readers = new SharedLimit(READERS_MAX, 'readers of entries');
   readonly pendingBytes = new SharedLimit(PENDING_BYTES_MAX, 'bytes of pending calls');
+  readonly transfers = new TransferBudget(TRANSFER_BYTES_MAX);
 }
 
 /** What one connection holds. */

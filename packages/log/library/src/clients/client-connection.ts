@@ -2,12 +2,13 @@
  * The replica's end of one client's WebSocket (client-frames.ts in @kvd/protocol). A malformed frame ends the connection, and
  * nothing else.
  *
- * Backpressure: while a client has many unread bytes, the replica reads nothing from it, leaves the outcomes of its commands in
- * its session, and runs none of its queries. A client that reads nothing for a while is disconnected.
+ * Backpressure: while a client has many unread bytes, or all clients together have, the replica reads nothing from it, leaves the
+ * outcomes of its commands in its session, and refuses its queries. A client that reads nothing for a while is disconnected.
  */
 import type { Duplex } from 'node:stream';
-import type { UncertainLogEntry, RemoteClient, SessionRequest } from '@kvd/machine';
-import { CLUSTER_VERSION, type ClientHello, KvdError, type Welcome } from '@kvd/protocol';
+import { noRoomError } from '@kvd/host';
+import type { UncertainLogEntry, RemoteClient, Respond, SessionRequest } from '@kvd/machine';
+import { CLUSTER_VERSION, type ClientHello, KvdError, TIMEOUT_MS_MAX, type Welcome } from '@kvd/protocol';
 import {
   bytesOfCall,
   type ClientRequest,
@@ -21,7 +22,6 @@ import {
   encodeReturned,
   encodeValue,
   errorResponseOf,
-  refusalOf,
   type RequestHandler,
 } from '@kvd/protocol/machine';
 import {
@@ -36,10 +36,13 @@ import {
 import { CALL_OVERHEAD_BYTES, CONNECTION_CALLS_MAX } from './admission.js';
 import { type Client, type ClientService, errorForClient } from './client-service.js';
 import { type EntryCursor, IDLE_PAGE_MS } from './entry-cursor.js';
+import type { RunningQuery } from './query-runner.js';
 
 const MIB = 1024 * 1024;
-/** After this long, the client tries again. */
-const QUERY_MS = 5_000;
+/** A query waits this long for a quorum, and then the client tries again. */
+const READ_MS = 5_000;
+/** No query runs while its client has more unread bytes. */
+const QUERY_BACKLOG_BYTES = 8 * MIB;
 const LIMITS = {
   handshakeMs: 5_000,
   backlogBytes: 2 * MIB,
@@ -68,8 +71,8 @@ interface Reader {
 
 export class ClientConnection extends AcceptedConnection implements RemoteClient, RequestHandler {
   #callsInFrame = 0;
-  /** The queries of one read round all run before the first of their results is sent. */
-  #unsentResultBytes = 0;
+  /** By request id. */
+  readonly #queries = new Map<number, RunningQuery>();
   readonly #readers = new Map<number, Reader>();
 
   constructor(
@@ -78,7 +81,12 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
     socket: Duplex,
     readonly client: Client,
   ) {
-    super(ws, socket, { liveness: host.liveness, ...LIMITS });
+    super(ws, socket, {
+      liveness: host.liveness,
+      transfers: host.service.admission.transfers,
+      owner: client.quota.owner,
+      ...LIMITS,
+    });
     this.sendFrame(encodeLogWelcome(host.welcome));
   }
 
@@ -105,8 +113,11 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
     this.#callsInFrame += calls;
     if (this.#callsInFrame > CONNECTION_CALLS_MAX)
       throw new KvdError('KVD_BAD_FRAME', 'too many calls in one message');
-    if (request.type === 'close-reader') {
-      this.#closeReader(request.reader);
+    if (this.#queries.has(requestId))
+      throw new KvdError('KVD_BAD_FRAME', `request id ${requestId} is in use`);
+    if (request.type === 'close-reader' || request.type === 'cancel-query') {
+      if (request.type === 'close-reader') this.#closeReader(request.reader);
+      else this.#queries.get(request.query)?.cancel();
       return this.#respond(requestId, { type: 'outcomes', outcomes: [] });
     }
     const { quota } = this.client;
@@ -127,9 +138,13 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
       if (isTimed) this.host.service.metrics.onAnswered(startMs);
     };
     const fail = (error: unknown): void => respond(errorResponseOf(errorForClient(error)));
-    if (request.type === 'query') this.#query(request).then(respond, fail);
-    else if (request.type === 'read-entries') this.#readEntries(request).then(respond, fail);
-    else this.#serveSession(request, respond, fail);
+    try {
+      if (request.type === 'query') this.#query(requestId, request, respond);
+      else if (request.type === 'read-entries') this.#readEntries(request).then(respond, fail);
+      else this.#serveSession(request, respond);
+    } catch (error) {
+      fail(error);
+    }
   }
 
   protected onFrame(bytes: Uint8Array): void {
@@ -158,54 +173,49 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
 
   protected onClosed(cause: CloseCause, reason: string): void {
     for (const id of this.#readers.keys()) this.#closeReader(id);
+    for (const query of this.#queries.values()) query.cancel();
     this.host.onClosed(this, cause === 'left' ? null : reason);
   }
 
-  #serveSession(
-    request: SessionRequest,
-    respond: (response: ClientResponse, isLast: boolean) => void,
-    fail: (error: unknown) => void,
-  ): void {
+  #serveSession(request: SessionRequest, respond: Respond): void {
     const { service } = this.host;
     if (request.type === 'submit') service.metrics.calls.submit += request.calls.length;
-    try {
-      service.replica.serveClient(this, request, respond);
-    } catch (error) {
-      fail(error);
-    }
+    service.replica.serveClient(this, request, respond);
   }
 
-  async #query({ name, args: bytes }: ClientRequest<'query'>): Promise<ClientResponse> {
+  /** The client knows the timeout, and cancels the query then. */
+  #query(requestId: number, request: ClientRequest<'query'>, respond: Respond): void {
     const { service } = this.host;
     service.metrics.calls.query += 1;
-    let args: unknown;
-    try {
-      if (bytes.length > 0) args = decodeUntrustedValue(bytes, 'the argument');
-    } catch (error) {
-      return { type: 'outcomes', outcomes: [encodeOutcome({ type: 'failed', ...refusalOf(error) })] };
-    }
-    let resultBytes = 0;
-    const encode = (result: unknown): Uint8Array => {
-      const encoded = encodeReturned(result, 'the result of the query');
-      resultBytes = encoded.length;
-      this.#unsentResultBytes += resultBytes;
-      return encoded;
+    // A view would keep the whole message in memory.
+    const args = Buffer.from(request.args);
+    const end = (response: ClientResponse): void => {
+      this.#queries.delete(requestId);
+      respond(response, true);
     };
-    const call = { name, args, caller: this.client.caller, timeoutMs: QUERY_MS };
-    const outcome = await service.query(call, encode, this.#checkMayRunQuery);
-    this.#unsentResultBytes -= resultBytes;
-    if (outcome.type === 'returned') return { type: 'outcomes', outcomes: [outcome.result] };
-    const { code, message, cause } = outcome.error;
-    return {
-      type: 'outcomes',
-      outcomes: [encodeOutcome({ type: 'failed', code, message, cause }, CLUSTER_VERSION)],
+    const send = (outcome: Uint8Array): boolean => {
+      const hasRoom = this.hasRoomFor(outcome.length);
+      if (hasRoom) end({ type: 'outcomes', outcomes: [outcome] });
+      return hasRoom;
     };
+    const query = service.queries.run({
+      name: request.name,
+      caller: this.client.caller,
+      readMs: READ_MS,
+      timeoutMs: TIMEOUT_MS_MAX,
+      decodeArguments: () => (args.length === 0 ? undefined : decodeUntrustedValue(args, 'the argument')),
+      hasRoom: () => this.bufferedBytes <= QUERY_BACKLOG_BYTES && this.hasRoomFor(0),
+      onResult: (result) => send(encodeReturned(result, 'the result of the query')),
+      onError: (thrown, isFinal) => {
+        const error = errorForClient(thrown);
+        if (!isFinal) return end(errorResponseOf(error));
+        const { code, message, cause } = error;
+        if (!send(encodeOutcome({ type: 'failed', code, message, cause }, CLUSTER_VERSION)))
+          end(errorResponseOf(noRoomError()));
+      },
+    });
+    this.#queries.set(requestId, query);
   }
-
-  readonly #checkMayRunQuery = (): void => {
-    if (this.isClosed || this.bufferedBytes + this.#unsentResultBytes > 4 * LIMITS.backlogBytes)
-      throw new KvdError('KVD_OVERLOADED', 'too many results on this connection are unread');
-  };
 
   async #readEntries({
     reader: id,

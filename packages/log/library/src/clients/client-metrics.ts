@@ -54,6 +54,11 @@ export class ClientMetrics {
         ({ admission }) => admission.pendingBytes.total,
       ],
       [
+        'kvd_machine_client_transfer_bytes direction',
+        'What incomplete requests, and unread responses and pages, count toward their limit',
+        ({ admission: { transfers } }) => ({ in: transfers.input.bytes, out: transfers.output.bytes }),
+      ],
+      [
         'kvd_machine_client_readers',
         'Clients that are reading entries',
         ({ admission }) => admission.readers.total,

@@ -14,7 +14,6 @@ import {
   type ProtectedMode,
   renderMetrics,
   requestSourceOf,
-  sendResponse,
   type TlsPort,
 } from '@kvd/host';
 import type { Trace } from '@kvd/log-core';
@@ -28,13 +27,10 @@ import { ConnectionQuota } from './admission.js';
 import { CallbackFailures } from './callback-failures.js';
 import { ClientConnection, type ConnectionHost } from './client-connection.js';
 import { type Client, ClientService, errorForClient } from './client-service.js';
-import { errorToHttp, respondToClient } from './http-routes.js';
+import { respondToClient, sendError } from './http-routes.js';
 import type { ClientsOptions } from './options.js';
 
-const MIB = 1024 * 1024;
-const LIVENESS = { tickMs: 1_000, pingAfterMs: 15_000, silentMaxMs: 45_000, unfinishedBytesMax: 128 * MIB };
-/** Above this, the WebSocket with the most unread bytes is closed. */
-const UNREAD_BYTES_MAX = 256 * MIB;
+const LIVENESS = { tickMs: 1_000, pingAfterMs: 15_000, silentMaxMs: 45_000 };
 const LOG_INTERVAL_MS = 1_000;
 
 export interface ClientPortOptions {
@@ -95,28 +91,24 @@ export class ClientPort implements ConnectionHost {
   /** Serves a request for which isClientRequest() is true. It never rejects. */
   async serve(request: IncomingMessage, response: ServerResponse, tls: TlsPort | null): Promise<void> {
     const { service } = this;
+    const { transfers } = service.admission;
+    let owner = '';
     try {
-      const result = await respondToClient({ service, client: this.#admit(request, tls), request, response });
-      if (result === null) return;
-      service.countBytes('out', Buffer.byteLength(result.body));
-      sendResponse(request, response, result);
+      const client = this.#admit(request, tls);
+      owner = client.quota.owner;
+      await respondToClient({ service, client, request, response, transfers, owner });
     } catch (thrown) {
       const error = errorForClient(thrown);
       service.metrics.onError(error.code);
       // A connection that does not count toward the clients' limit would count toward that of the peers.
       if (!this.#clients.has(request.socket)) response.setHeader('Connection', 'close');
-      sendResponse(request, response, errorToHttp(error));
+      sendError({ request, response, transfers, owner }, error);
     }
   }
 
   /** Called at each tick of the replica. */
   sample(): void {
-    if (this.#connections.size === 0) return;
-    this.refreshWelcome();
-    const connections = [...this.#connections];
-    if (connections.reduce((sum, { bufferedBytes }) => sum + bufferedBytes, 0) <= UNREAD_BYTES_MAX) return;
-    const slowest = connections.reduce((a, b) => (b.bufferedBytes > a.bufferedBytes ? b : a));
-    slowest.terminate(`${slowest.bufferedBytes} bytes of responses are unread`);
+    this.onChange();
   }
 
   /** Called when the leader or the members may have changed, or the replica begins to stop. */

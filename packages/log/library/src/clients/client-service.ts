@@ -8,6 +8,7 @@ import type { CallbackFailures } from './callback-failures.js';
 import { ClientMetrics } from './client-metrics.js';
 import { type CursorOptions, EntryCursor } from './entry-cursor.js';
 import type { Caller, ClientsOptions } from './options.js';
+import { QueryRunner } from './query-runner.js';
 
 /** A message is read from the socket, joined and decoded, or is kept as a result, encoded and joined. No pool has those buffers. */
 const COPIES_PER_MESSAGE = 3;
@@ -18,16 +19,11 @@ export interface Client {
   readonly quota: ConnectionQuota;
 }
 
-/** What a query has done. Its own error is final, unlike one of the replica. */
-export type QueryOutcome<T> =
-  | { readonly type: 'returned'; readonly index: number; readonly result: T }
-  | { readonly type: 'failed'; readonly error: KvdError };
-
 export class ClientService {
   readonly admission = new Admission();
   readonly metrics = new ClientMetrics();
+  readonly queries: QueryRunner;
   readonly #options: ClientsOptions;
-  readonly #queries: ReadonlyMap<string, (args: unknown, caller: Caller) => unknown>;
   readonly #replica: () => MachineReplica | null;
   readonly #onGarbage: (bytes: number) => void;
   readonly #failures: CallbackFailures;
@@ -39,9 +35,8 @@ export class ClientService {
     onGarbage: (bytes: number) => void,
     failures: CallbackFailures,
   ) {
-    const { queries = {} } = options;
     this.#options = options;
-    this.#queries = new Map(Object.entries(queries).map(([name, query]) => [name, query.bind(queries)]));
+    this.queries = new QueryRunner(options.queries ?? {}, () => this.replica, failures);
     this.#replica = replica;
     this.#onGarbage = onGarbage;
     this.#failures = failures;
@@ -77,44 +72,6 @@ export class ClientService {
     );
   }
 
-  /**
-   * `encode` is called before a later command can change the result, unless the query is asynchronous. `beforeRun` may throw.
-   * @throws KvdError if this replica cannot serve the query now
-   */
-  async query<T>(
-    { name, args, caller, timeoutMs }: { name: string; args: unknown; caller: Caller; timeoutMs: number },
-    encode: (result: unknown) => T,
-    beforeRun: () => void = () => undefined,
-  ): Promise<QueryOutcome<T>> {
-    const query = this.#queries.get(name);
-    if (query === undefined) {
-      const names = [...this.#queries.keys()].join(', ') || 'none';
-      const message = `there is no query named ${JSON.stringify(name)}; valid names: ${names}`;
-      return { type: 'failed', error: new KvdError('KVD_NOT_FOUND', message) };
-    }
-    const failed = (thrown: unknown): QueryOutcome<T> => ({
-      type: 'failed',
-      error: this.#failures.errorFor(thrown, `clients.queries.${name}`, caller),
-    });
-    return this.replica.read(
-      ({ index }) => {
-        beforeRun();
-        const returned = (result: unknown): QueryOutcome<T> => ({
-          type: 'returned',
-          index,
-          result: encode(result),
-        });
-        try {
-          const result = query(args, caller);
-          return isPromise(result) ? result.then(returned).catch(failed) : returned(result);
-        } catch (error) {
-          return failed(error);
-        }
-      },
-      { timeoutMs },
-    );
-  }
-
   /** The caller must close the cursor. @throws KvdError KVD_FORBIDDEN, KVD_OVERLOADED, KVD_UNAVAILABLE */
   openCursor<Item>(
     { caller, quota: { owner } }: Client,
@@ -124,11 +81,15 @@ export class ClientService {
     this.#checkMayRead(caller);
     const {
       replica,
-      admission: { readers },
+      admission: { readers, transfers },
     } = this;
     readers.check(owner);
     readers.add(owner, 1);
-    return new EntryCursor(replica, options, encode, () => readers.add(owner, -1));
+    return new EntryCursor(replica, options, encode, {
+      pool: transfers.output,
+      owner,
+      onClosed: () => readers.add(owner, -1),
+    });
   }
 
   #checkMayRead(caller: Caller): void {

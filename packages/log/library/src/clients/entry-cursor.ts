@@ -1,7 +1,11 @@
-/** Turns `entries()` into pages for one remote reader. It reads one page ahead, and no further. */
+/**
+ * Turns `entries()` into pages for one remote reader. It reads one page ahead, and no further. Without room for that in the
+ * replica's TransferBudget, it fails with KVD_OVERLOADED, and its client resumes later.
+ */
+import { noRoomError } from '@kvd/host';
 import type { UncertainLogEntry, MachineReplica } from '@kvd/machine';
 import { KvdError, PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol';
-import { clearTimeout, setImmediate, setTimeout } from '@kvd/socket';
+import { clearTimeout, setImmediate, setTimeout, type Transfer, type TransferPool } from '@kvd/socket';
 
 /** A reader of an idle log gets an empty page after this long. */
 export const IDLE_PAGE_MS = 1_000;
@@ -19,6 +23,13 @@ export interface CursorOptions {
   readonly unknownOutcomes: boolean;
 }
 
+/** What a cursor holds of the replica's limits. */
+export interface CursorQuota {
+  readonly pool: TransferPool;
+  readonly owner: string;
+  onClosed(): void;
+}
+
 export class EntryCursor<Item> {
   private items: Item[] = [];
   private bytes = 0;
@@ -27,18 +38,23 @@ export class EntryCursor<Item> {
   private onReady: (() => void) | null = null;
   private onTaken: (() => void) | null = null;
   private readonly closed = new AbortController();
+  private readonly transfer: Transfer;
 
   /** `encode` returns an item and its size. */
   constructor(
     private readonly replica: MachineReplica,
     options: CursorOptions,
     private readonly encode: (entry: UncertainLogEntry) => readonly [item: Item, bytes: number],
-    private readonly onClosed: () => void,
+    private readonly quota: CursorQuota,
   ) {
+    this.transfer = quota.pool.open(quota.owner, () => {
+      this.end = { error: noRoomError() };
+      this.close();
+    });
     void this.fill(options)
       .then(
-        () => (this.end = 'done'),
-        (error: unknown) => (this.end = { error }),
+        () => (this.end ??= 'done'),
+        (error: unknown) => (this.end ??= { error }),
       )
       .then(() => this.onReady?.());
   }
@@ -61,6 +77,7 @@ export class EntryCursor<Item> {
     if (items.length === 0 && end !== null && end !== 'done') throw end.error;
     this.items = [];
     this.bytes = 0;
+    this.transfer.resize(0);
     this.onTaken?.();
     return { items, isLast: end === 'done' };
   }
@@ -70,7 +87,8 @@ export class EntryCursor<Item> {
     this.closed.abort();
     this.items = [];
     this.onTaken?.();
-    this.onClosed();
+    this.transfer.close();
+    this.quota.onClosed();
   }
 
   private async fill({ from, follow, unknownOutcomes }: CursorOptions): Promise<void> {
@@ -80,6 +98,8 @@ export class EntryCursor<Item> {
     const options = { from, follow, signal: this.closed.signal, unknownOutcomes };
     for await (const entry of replica.entries(options)) {
       const [item, bytes] = this.encode(entry);
+      // The iteration also keeps the part of the log that the entry is from.
+      if (!this.transfer.tryAdd(2 * bytes)) throw noRoomError();
       this.items.push(item);
       this.bytes += bytes;
       const isFull = this.bytes >= PAGE_BYTES_MAX || this.items.length === PAGE_ENTRIES_MAX;

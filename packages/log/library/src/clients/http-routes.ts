@@ -2,18 +2,21 @@
  * The HTTP routes of the option `clients` (docs/guide/LOG-CLIENTS.md). HTTP has no sessions, so a command is one call of
  * `log.submit()` at this replica, and a retry needs an Idempotency-Key.
  */
-import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { IncomingMessage } from 'node:http';
 import {
-  COMMON_HEADERS,
-  disconnectIfStalled,
   drained,
   errorJsonResponse,
-  type HttpResponse,
+  EventStream,
+  type HttpExchange,
+  readBody,
+  reserveResponse,
+  sendResponse,
 } from '@kvd/host';
 import type { MachineReplica, UncertainLogEntry } from '@kvd/machine';
 import { KvdError, messageOf, VALUE_BYTES_MAX, writeErrorCodeOf } from '@kvd/protocol';
 import {
   decodeOutcome,
+  EncodedValue,
   encodeValue,
   errorOf,
   parseJsonValue,
@@ -34,28 +37,19 @@ const COMMANDS_PATH = '/v1/log/commands';
 const QUERIES_PREFIX = '/v1/log/queries/';
 const ENTRIES_PATH = '/v1/log/entries';
 const JSON_HEADERS = { 'Content-Type': 'application/json' };
-const EVENT_STREAM_HEADERS = {
-  ...COMMON_HEADERS,
-  'Content-Type': 'text/event-stream',
-  // Otherwise nginx buffers events until it has a few KiB.
-  'X-Accel-Buffering': 'no',
-  Connection: 'close',
-};
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-export interface HttpCall {
+export interface HttpCall extends HttpExchange {
   readonly service: ClientService;
   readonly client: Client;
-  readonly request: IncomingMessage;
-  readonly response: ServerResponse;
 }
 
 export function isClientRequest(request: IncomingMessage): boolean {
   return pathOf(request).startsWith(PREFIX);
 }
 
-/** Returns null if it has sent the response itself. @throws KvdError */
-export async function respondToClient(call: HttpCall): Promise<HttpResponse | null> {
+/** @throws KvdError, for the caller to send */
+export async function respondToClient(call: HttpCall): Promise<void> {
   const { request, response, client, service } = call;
   const path = pathOf(request);
   if (path !== COMMANDS_PATH && path !== ENTRIES_PATH && !path.startsWith(QUERIES_PREFIX))
@@ -71,26 +65,42 @@ export async function respondToClient(call: HttpCall): Promise<HttpResponse | nu
   if (path === ENTRIES_PATH) return streamEntries(call);
   if (request.url !== path) parametersOf(request, []);
   const timeoutMs = timeoutOf(request);
+  const body = await readBody(call, VALUE_BYTES_MAX);
   const startMs = performance.now();
-  const bytes = CALL_OVERHEAD_BYTES + announcedBytesOf(request);
+  const bytes = CALL_OVERHEAD_BYTES + body.length;
+  service.countBytes('in', body.length);
   client.quota.acquire(bytes);
   try {
-    const body = await readBody(request);
-    service.countBytes('in', body.length);
-    const json = await (path === COMMANDS_PATH
-      ? submit(call, body, timeoutMs)
-      : query(call, body, timeoutMs));
-    return { status: 200, headers: JSON_HEADERS, body: json };
+    if (path === COMMANDS_PATH) await submit(call, body, timeoutMs);
+    else await query(call, percentDecoded(path.slice(QUERIES_PREFIX.length)), body, timeoutMs);
   } finally {
     client.quota.release(bytes);
     service.metrics.onAnswered(startMs);
   }
 }
 
-/** The error in the form of the store's HTTP API. The fields of a Rejection follow, unless they have the name of one of those. */
-export function errorToHttp(error: KvdError): HttpResponse {
+/** Returns false, and sends nothing, if the replica has no room for the response. */
+function sendJson(call: HttpCall, body: string): boolean {
+  const bytes = Buffer.byteLength(body);
+  if (!reserveResponse(call, bytes)) return false;
+  call.service.countBytes('out', bytes);
+  sendResponse(call.request, call.response, { status: 200, headers: JSON_HEADERS, body });
+  return true;
+}
+
+/**
+ * Sends the error in the form of the store's HTTP API. The fields of a Rejection follow, unless they have the name of one of those, or
+ * the replica has no room for them.
+ */
+export function sendError(exchange: HttpExchange, error: KvdError): void {
   const { code, message, ...details } = errorFieldsOf(error);
-  return errorJsonResponse(code, message, { ...rejectionFieldsOf(error), ...details });
+  const full = errorJsonResponse(code, message, { ...rejectionFieldsOf(error), ...details });
+  const hasRoom = reserveResponse(exchange, full.body.length);
+  sendResponse(
+    exchange.request,
+    exchange.response,
+    hasRoom ? full : errorJsonResponse(code, message, details),
+  );
 }
 
 function errorFieldsOf(error: KvdError) {
@@ -103,39 +113,46 @@ function errorFieldsOf(error: KvdError) {
   };
 }
 
-async function submit(
-  { service, client, request }: HttpCall,
-  body: Buffer,
-  timeoutMs: number,
-): Promise<string> {
-  const { replica } = service;
-  const id = idempotencyKeyOf(request);
-  const text = textOf(body, 'the body');
-  const command = parseJsonValue(text, 'the body');
-  service.metrics.calls.submit += 1;
-  // The check sees only what submit() accepts, and cannot change what is submitted.
-  prepareValue(command);
-  let refusal: KvdError | null = null;
+async function submit(call: HttpCall, body: Buffer, timeoutMs: number): Promise<void> {
+  const { replica } = call.service;
+  const id = idempotencyKeyOf(call.request);
+  const { command, refusal } = checked(call, body);
+  let result: unknown;
   try {
-    service.check(JSON.parse(text), client.caller);
-  } catch (error) {
-    const { code, message } = refusalOf(error);
-    refusal = new KvdError(code, message);
-  }
-  try {
-    const result = await (refusal === null
-      ? replica.submit(command, { timeoutMs, ...(id !== undefined && { id }) })
+    result = await (refusal === null
+      ? replica.submit(command, id === undefined ? { timeoutMs } : { timeoutMs, id })
       : firstResultOf(replica, command, id, timeoutMs, refusal));
-    return `{"result":${valueToJson(result)}}\n`;
   } catch (error) {
     throw id === undefined ? error : withIdCaveat(errorForClient(error));
+  }
+  if (!sendJson(call, `{"result":${valueToJson(result)}}\n`))
+    throw new KvdError(
+      'KVD_OUTCOME_UNKNOWN',
+      'the command was applied, but too many bytes are in transit to send its result; a repetition with the same Idempotency-Key gets it',
+    );
+}
+
+/** The check sees only what submit() accepts, and cannot change what is submitted. @throws KvdError if the body is no command */
+function checked(
+  { service, client }: HttpCall,
+  body: Buffer,
+): { command: EncodedValue; refusal: KvdError | null } {
+  const value = parseJsonValue(textOf(body, 'the body'), 'the body');
+  const command = new EncodedValue(value);
+  service.metrics.calls.submit += 1;
+  try {
+    service.check(value, client.caller);
+    return { command, refusal: null };
+  } catch (error) {
+    const { code, message } = refusalOf(error);
+    return { command, refusal: new KvdError(code, message) };
   }
 }
 
 /** Rule C8: a command that was applied with its id gets its first result, although the check refuses it now. @throws KvdError */
 async function firstResultOf(
   replica: MachineReplica,
-  command: unknown,
+  command: EncodedValue,
   id: string | undefined,
   timeoutMs: number,
   refusal: KvdError,
@@ -150,54 +167,64 @@ async function firstResultOf(
   throw outcome?.type === 'failed' ? errorOf(outcome) : refusal;
 }
 
-async function query(
-  { service, client, request }: HttpCall,
-  body: Buffer,
-  timeoutMs: number,
-): Promise<string> {
-  const name = percentDecoded(pathOf(request).slice(QUERIES_PREFIX.length));
-  const args = body.length === 0 ? undefined : parseJsonValue(textOf(body, 'the body'), 'the body');
-  prepareValue(args, 'the argument');
+function query(call: HttpCall, name: string, body: Buffer, timeoutMs: number): Promise<void> {
+  const { service, client, response } = call;
   service.metrics.calls.query += 1;
-  const outcome = await service.query({ name, args, caller: client.caller, timeoutMs }, (result) => {
-    // JSON would silently turn a Map into an empty object.
-    prepareValue(result, 'the result of the query');
-    return valueToJson(result);
+  return new Promise((resolve, reject) => {
+    const running = service.queries.run({
+      name,
+      caller: client.caller,
+      readMs: timeoutMs,
+      timeoutMs,
+      decodeArguments: () => {
+        const args = body.length === 0 ? undefined : parseJsonValue(textOf(body, 'the body'), 'the body');
+        prepareValue(args, 'the argument');
+        return args;
+      },
+      hasRoom: () => true,
+      onResult: (result, index) => {
+        // JSON would silently turn a Map into an empty object.
+        prepareValue(result, 'the result of the query');
+        const isSent = sendJson(call, `{"index":${index},"result":${valueToJson(result)}}\n`);
+        if (isSent) resolve();
+        return isSent;
+      },
+      onError: reject,
+    });
+    if (response.destroyed) running.cancel();
+    else response.once('close', () => running.cancel());
   });
-  if (outcome.type === 'failed') throw outcome.error;
-  return `{"index":${outcome.index},"result":${outcome.result}}\n`;
 }
 
-/** Server-sent events. An error before the first page is an ordinary response, and a later one is an event of type `ended`. */
-async function streamEntries({ service, client, request, response }: HttpCall): Promise<null> {
+/** An error before the first page is thrown, and a later one is an event of type `ended`. */
+async function streamEntries(call: HttpCall): Promise<void> {
+  const { service, client, request, response } = call;
   const cursor = service.openCursor(client, cursorOptionsOf(request), eventOf);
+  const stream = new EventStream(call);
   response.once('close', () => cursor.close());
   try {
     // The headers do not wait for a command.
-    for (let waitMs = 0; !response.destroyed; waitMs = IDLE_PAGE_MS) {
+    for (let waitMs = 0; !stream.isClosed; waitMs = IDLE_PAGE_MS) {
       const { items, isLast } = await cursor.take(waitMs);
-      if (!response.headersSent) response.writeHead(200, EVENT_STREAM_HEADERS);
+      if (!response.headersSent) stream.begin({ Connection: 'close' });
       const text = items.length > 0 ? items.join('') : ': keep-alive\n\n';
       service.metrics.calls.entries += items.length;
       service.countBytes('out', Buffer.byteLength(text));
-      const hasRoom = response.write(text);
-      if (isLast) break;
-      if (!hasRoom) await drained(response);
+      const mayContinue = stream.write(text);
+      if (isLast) stream.end();
+      else if (!mayContinue) await drained(response);
     }
-    response.end();
   } catch (error) {
     if (!response.headersSent) throw error;
-    response.end(`event: ended\ndata: ${JSON.stringify(errorFieldsOf(errorForClient(error)))}\n\n`);
+    stream.end(errorFieldsOf(errorForClient(error)));
   } finally {
     cursor.close();
   }
-  disconnectIfStalled(response);
-  return null;
 }
 
 function eventOf(entry: UncertainLogEntry): readonly [string, number] {
   const text = `id: ${entry.index}\ndata: ${valueToJson(entry)}\n\n`;
-  return [text, text.length];
+  return [text, Buffer.byteLength(text)];
 }
 
 /** A client that reconnects repeats its URL, and reports in Last-Event-ID how far it got. */
@@ -242,34 +269,6 @@ function idempotencyKeyOf({ headers }: IncomingMessage): string | undefined {
   // Node.js decodes headers as Latin-1, so this recovers the bytes that were sent.
   return key === undefined ? undefined : textOf(Buffer.from(String(key), 'latin1'), 'Idempotency-Key');
 }
-
-/** A body of unknown length counts as the largest. @throws KvdError KVD_TOO_LARGE */
-function announcedBytesOf({ headers }: IncomingMessage): number {
-  if ('transfer-encoding' in headers) return VALUE_BYTES_MAX;
-  const length = Number(headers['content-length'] ?? 0);
-  if (length > VALUE_BYTES_MAX) throw tooLarge();
-  return length;
-}
-
-/** An async iterator would take longer than the rest of a small request. */
-function readBody(request: IncomingMessage): Promise<Buffer> {
-  return new Promise((resolve, reject) => {
-    const chunks: Buffer[] = [];
-    let length = 0;
-    request.on('data', (chunk: Buffer) => {
-      length += chunk.length;
-      if (length <= VALUE_BYTES_MAX) chunks.push(chunk);
-      else if (length - chunk.length <= VALUE_BYTES_MAX) reject(tooLarge());
-    });
-    request.on('end', () => resolve(chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks)));
-    request.on('close', () => {
-      if (!request.complete) reject(new KvdError('KVD_BAD_REQUEST', 'the body is incomplete'));
-    });
-  });
-}
-
-const tooLarge = (): KvdError =>
-  new KvdError('KVD_TOO_LARGE', `the body is larger than ${VALUE_BYTES_MAX} bytes`);
 
 function textOf(bytes: Uint8Array, what: string): string {
   try {

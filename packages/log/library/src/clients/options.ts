@@ -1,11 +1,18 @@
 /** The option `clients` of openLog(): its types, and its validation. */
 import { isAsyncFunction } from 'node:util/types';
 import { badUsage } from '@kvd/host';
+import type { ReadContext } from '@kvd/machine';
 
 /** Who has made a call. */
 export interface Caller {
   /** The name in the caller's certificate, or null without one. */
   readonly name: string | null;
+}
+
+/** The third argument of a query. */
+export interface QueryContext extends ReadContext {
+  /** Fires at the caller's timeout, or when the caller has gone. An asynchronous query should then stop, because its result is discarded. */
+  readonly signal: AbortSignal;
 }
 
 /** What a replica offers to `connectLog()`, to HTTP and to `kvctl log`. Give every replica the same. */
@@ -25,7 +32,9 @@ export interface ClientsOptions {
    * `args` comes from the client, unchecked. Default: none.
    */
   readonly queries?:
-    | Readonly<Record<string, { query(args: unknown, caller: Caller): unknown }['query']>>
+    | Readonly<
+        Record<string, { query(args: unknown, caller: Caller, context: QueryContext): unknown }['query']>
+      >
     | undefined;
   /** Returns true if the caller may read all commands, with `entries()`. Default: nobody may. */
   readonly entries?: ((caller: Caller) => boolean) | undefined;

@@ -54,8 +54,9 @@ export interface RemoteClient {
   readonly owner: string;
   /** The application's check of a command. It refuses by throwing. */
   check(command: unknown): void;
-  /** While it is true, outcomes stay in the session. */
+  /** While it is backlogged or has no room, outcomes stay in the session. */
   readonly isBacklogged: boolean;
+  hasRoomFor(bytes: number): boolean;
   readonly isClosed: boolean;
 }
 
@@ -138,6 +139,7 @@ export class ClientSubmitter {
       if (batch.client.isClosed || nowMs >= batch.deadlineMs)
         this.fail(batch, 'this replica did not get the outcome of the command in time');
       else if (batch.lacking !== null) this.askPeers(batch, batch.lacking);
+      else this.answer(batch);
     }
   }
 
@@ -198,10 +200,11 @@ export class ClientSubmitter {
     return new KvdError('KVD_UNAVAILABLE', `${rule}, and ${obstacle}`);
   }
 
-  private open({ owner }: RemoteClient, key: string, respond: Respond): void {
+  private open(client: RemoteClient, key: string, respond: Respond): void {
     // The log and its archives need not keep the addresses of clients.
-    this.propose({ type: 'open-client', key, owner: crc32(owner).toString(16) }, respond, (isOpen) => {
+    this.propose({ type: 'open-client', key, owner: crc32(client.owner).toString(16) }, respond, (isOpen) => {
       const session = this.deps.state.metadata.clients.withKey(key);
+      session?.attach(client);
       if (session !== undefined) return respond({ type: 'session', number: session.number }, true);
       const error = isOpen
         ? new KvdError('KVD_UNAVAILABLE', 'this replica is catching up')
@@ -233,6 +236,7 @@ export class ClientSubmitter {
     const sequences = calls.map(sequenceOf);
     const commands = refusals === null ? calls : calls.filter(({ sequence }) => !refusals.has(sequence));
     const session = table.get(request);
+    session?.attach(client);
     const batch: Batch = {
       client,
       request: { key, number },
@@ -318,6 +322,7 @@ export class ClientSubmitter {
     const table = this.deps.state.metadata.clients;
     if (batch.found?.table !== table) {
       const session = table.get(batch.request);
+      session?.attach(batch.client);
       batch.found = session === undefined ? null : { session, table };
     }
     return batch.found?.session ?? null;
@@ -329,7 +334,7 @@ export class ClientSubmitter {
       const outcomes: Uint8Array[] = [];
       for (let bytes = 0; batch.answered < sequences.length && bytes < PAGE_BYTES_MAX; batch.answered += 1) {
         const outcome = this.outcomeOf(batch, session, sequences[batch.answered] as number);
-        if (outcome === null) break;
+        if (outcome === null || !batch.client.hasRoomFor(bytes + outcome.length)) break;
         batch.lacking = null;
         outcomes.push(outcome);
         bytes += outcome.length;

@@ -12,6 +12,9 @@
  * Rule C7: a session that is in use never makes way for another. At the limit, only an idle one does, and otherwise the new one is
  *   refused, unless its caller holds so few that it may use the reserve (capacity-reserve.ts).
  * Why: a caller that opens many sessions could otherwise end those of all others, and clients that crash could lock them out.
+ *
+ * Rule C9: a client that is connected to this replica loses results only if no other session has any. Then the largest session does.
+ * Why: a client that exits without close() never acknowledges its last results. Each replica may decide differently (C2).
  */
 import {
   bin,
@@ -31,7 +34,7 @@ import { type ClientGroup, ownerCodec } from '../wire.js';
 export const CLIENT_SESSIONS_MAX = 10_000;
 /** At the limit, a session that has been idle for longer than this is ended for a new one. */
 const EVICTION_IDLE_MS = 60_000;
-/** Above this, the session with the most bytes loses its results. */
+/** Above this, a session loses its results (C9). */
 export const CLIENT_RESULT_BYTES_MAX = 256 * 1024 * 1024;
 /** About what a result takes in memory besides its bytes. */
 const RESULT_OVERHEAD_BYTES = 200;
@@ -64,6 +67,8 @@ export class ClientSession {
   hasEnded = false;
   /** In ascending order. An empty outcome is one that this replica lacks. */
   readonly results: { readonly sequence: number; outcome: Uint8Array }[] = [];
+  /** Its last connection to this replica. No snapshot has it. */
+  #connection: WeakRef<{ readonly isClosed: boolean }> | null = null;
 
   constructor(
     readonly key: string,
@@ -72,6 +77,14 @@ export class ClientSession {
     readonly owner: string,
     public usedMs: ClusterMs,
   ) {}
+
+  get isConnected(): boolean {
+    return this.#connection?.deref()?.isClosed === false;
+  }
+
+  attach(connection: { readonly isClosed: boolean }): void {
+    if (this.#connection?.deref() !== connection) this.#connection = new WeakRef(connection);
+  }
 
   resultOf(sequence: number): ClientSession['results'][number] | undefined {
     const result = this.results[this.countThrough(sequence) - 1];
@@ -168,8 +181,10 @@ export class ClientSessions {
     session.results.push({ sequence, outcome: new Uint8Array(outcome) });
     this.count(session, RESULT_OVERHEAD_BYTES + outcome.length);
     while (this.resultBytes > this.resultBytesMax) {
-      const largest = this.byKey.values().reduce((a, b) => (b.resultBytes > a.resultBytes ? b : a));
-      this.forget(largest, largest.results.at(-1)?.sequence ?? 0);
+      const victim =
+        this.byKey.values().find((each) => each.resultBytes > 0 && !each.isConnected) ??
+        this.byKey.values().reduce((a, b) => (b.resultBytes > a.resultBytes ? b : a));
+      this.forget(victim, victim.results.at(-1)?.sequence ?? 0);
     }
   }
 

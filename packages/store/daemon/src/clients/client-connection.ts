@@ -7,12 +7,14 @@
  *
  * Backpressure: a client that sends requests faster than it reads responses reaches these limits in turn.
  * 1. Above `bufferedSoftBytes` of unread responses, the replica stops reading from its socket.
- * 2. Above `bufferedHardBytes`, its read requests fail with KVD_OVERLOADED. Results of writes are small and still sent.
+ * 2. Above `bufferedHardBytes`, or when the replica's TransferBudget has no room, its read requests fail with KVD_OVERLOADED.
+ *    Results of writes are still sent.
  * 3. Above twice `bufferedHardBytes`, or when it reads nothing for a while, it is disconnected.
  *
- * Watch events stop long before that, because the code that sends them checks `bufferedBytes`.
+ * Watch events stop long before that, because the code that sends them checks `bufferedBytes` and hasRoomFor().
  */
 import type { Duplex } from 'node:stream';
+import { noRoomError } from '@kvd/host';
 import {
   CLIENT_FRAME_BYTES_MAX,
   type ClientFrameHandler,
@@ -41,6 +43,7 @@ import {
   asRefusal,
   type CloseCause,
   type LivenessCheck,
+  type TransferBudget,
   type WebSocket,
 } from '@kvd/socket';
 
@@ -67,12 +70,10 @@ export const DEFAULT_CLIENT_LISTENER_LIMITS = {
   bufferedHardBytes: 64 * MIB,
   /** A repeated log line is written at most once in this interval. */
   logIntervalMs: 1_000,
-  // For LivenessCheck: how often it checks, after how much silence it pings and disconnects, and its limit on the bytes
-  // of partly received messages across all connections.
+  // For LivenessCheck: how often it checks, and after how much silence it pings and disconnects.
   tickMs: 1_000,
   pingAfterMs: 15_000,
   silentMaxMs: 45_000,
-  unfinishedBytesMax: 256 * MIB,
 };
 
 export type ClientListenerLimits = Readonly<Record<keyof typeof DEFAULT_CLIENT_LISTENER_LIMITS, number>>;
@@ -105,6 +106,7 @@ export interface ClientRequestHandler {
 export interface ClientConnectionHost {
   readonly limits: ClientListenerLimits;
   readonly liveness: LivenessCheck;
+  readonly transfers: TransferBudget;
   readonly handler: ClientRequestHandler;
   /** The replica's current view of itself and the cluster. */
   welcome(): Welcome;
@@ -138,6 +140,8 @@ export class ClientConnection extends AcceptedConnection implements ReplySink, W
     const { handshakeMs, bufferedSoftBytes, bufferedHardBytes } = listener.limits;
     super(ws, socket, {
       liveness: listener.liveness,
+      transfers: listener.transfers,
+      owner: token,
       handshakeMs,
       backlogBytes: bufferedSoftBytes,
       unreadBytesMax: 2 * bufferedHardBytes,
@@ -287,6 +291,8 @@ export class ClientConnection extends AcceptedConnection implements ReplySink, W
     if (isRead && buffered + bytes.length > bufferedHardBytes) {
       const message = `${buffered} bytes of responses on this connection are unread`;
       bytes = encodeResponse(requestId, errorResponse('KVD_OVERLOADED', message));
+    } else if (isRead && !this.hasRoomFor(bytes.length)) {
+      bytes = encodeResponse(requestId, errorResponse('KVD_OVERLOADED', noRoomError().message));
     } else if (bytes.length > CLIENT_FRAME_BYTES_MAX) {
       const message = `the response is too large: ${bytes.length} bytes (limit ${CLIENT_FRAME_BYTES_MAX})`;
       bytes = encodeResponse(requestId, errorResponse('KVD_TOO_LARGE', message));

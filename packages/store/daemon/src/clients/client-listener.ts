@@ -13,7 +13,15 @@ import {
 } from '@kvd/store-protocol';
 import type { LogEvent, Trace } from '@kvd/store-service';
 import { WebSocketServer } from 'ws';
-import { CLOSE, LivenessCheck, refuseUpgrade, remoteAddressOf, serverOptions } from '@kvd/socket';
+import {
+  CLOSE,
+  LivenessCheck,
+  refuseUpgrade,
+  remoteAddressOf,
+  serverOptions,
+  TransferBudget,
+} from '@kvd/socket';
+import { TRANSFER_BYTES_MAX } from '../http/http-limits.js';
 import { RefusalLog } from '../logging/refusal-log.js';
 import {
   ClientConnection,
@@ -35,6 +43,8 @@ export interface ClientListenerOptions {
   readonly tokenOf: (request: IncomingMessage) => TokenId;
   /** The replica's logger. */
   readonly trace: Trace;
+  /** Default: a budget of its own. */
+  readonly transfers?: TransferBudget;
   readonly limits?: Partial<ClientListenerLimits>;
 }
 
@@ -57,6 +67,7 @@ export class ClientListener implements ClientConnectionHost {
   private readonly server = new WebSocketServer(serverOptions(CLIENT_FRAME_BYTES_MAX));
   private readonly connections = new Set<ClientConnection>();
   readonly liveness: LivenessCheck;
+  readonly transfers: TransferBudget;
   private readonly logLimiter: LogLimiter;
   private readonly refusals: RefusalLog;
   /** Bytes of unanswered requests across all connections. */
@@ -70,6 +81,7 @@ export class ClientListener implements ClientConnectionHost {
     this.welcome = options.welcome;
     this.limits = { ...DEFAULT_CLIENT_LISTENER_LIMITS, ...options.limits };
     this.liveness = new LivenessCheck(this.limits);
+    this.transfers = options.transfers ?? new TransferBudget(TRANSFER_BYTES_MAX);
     this.logLimiter = new LogLimiter(this.limits.logIntervalMs);
     this.refusals = new RefusalLog(
       (fields) => options.trace.event('warn', 'request-refused', fields),

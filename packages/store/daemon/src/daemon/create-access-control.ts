@@ -3,13 +3,14 @@
  * authorization and the audit log of reads.
  */
 import type { Replica } from '@kvd/store-service';
+import { TransferBudget } from '@kvd/socket';
 import { LogLimiter } from '@kvd/transport';
 import { WHO_AM_I } from '../auth/auth-requests.js';
 import { Authorizer } from '../auth/authorizer.js';
 import { ReadAuditLog } from '../auth/read-audit-log.js';
 import { ConnectionLimiter } from '../flow-control/connection-limiter.js';
 import { connectionLimitFor, openFilesMax } from '../flow-control/open-files.js';
-import { DEFAULT_HTTP_LIMITS } from '../http/http-limits.js';
+import { DEFAULT_HTTP_LIMITS, TRANSFER_BYTES_MAX } from '../http/http-limits.js';
 import { createOriginRules, type OriginRules } from '../http/origin-check.js';
 import type { RequestMeter } from '../metrics/request-meter.js';
 import { RequesterCache } from '../requests/requester-cache.js';
@@ -25,6 +26,7 @@ export interface AccessControl {
   /** Sends requests to the replica with the permissions of a token. */
   readonly requesters: RequesterCache;
   readonly connections: ConnectionLimiter;
+  readonly transfers: TransferBudget;
   readonly authorizer: Authorizer;
 }
 
@@ -47,7 +49,8 @@ export function createAccessControl(
   const requesters = new RequesterCache(requestMeter, auditLog);
   const connections = createConnectionLimiter(context);
   const authorizer = createAuthorizer(context, replica, requesters);
-  return { auditLog, originRules, requesters, connections, authorizer };
+  const transfers = new TransferBudget(TRANSFER_BYTES_MAX);
+  return { auditLog, originRules, requesters, connections, transfers, authorizer };
 }
 
 function createConnectionLimiter({ options, log }: DaemonContext): ConnectionLimiter {

@@ -69,6 +69,7 @@ function createRouteTargets(
     protectedMode,
     certificates,
     auditLog,
+    transfers: access.transfers,
     watches: new WatchStreams(replica),
     snapshots: new SnapshotStreams({
       state,

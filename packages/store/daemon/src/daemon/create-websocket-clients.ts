@@ -26,7 +26,7 @@ interface WebSocketDependencies {
 
 export function createWebSocketClients(
   { directory, trace }: DaemonContext,
-  { replica, monitors: { requestMeter }, access: { auditLog } }: WebSocketDependencies,
+  { replica, monitors: { requestMeter }, access: { auditLog, transfers } }: WebSocketDependencies,
 ): WebSocketClients {
   const listener = new ClientListener({
     // A `sink` is one client connection: it carries the client's token, and receives its responses.
@@ -49,6 +49,7 @@ export function createWebSocketClients(
     // The message that tells a client the members and the leader.
     welcome: () => welcomeOf(replica.status(), startupPeersOf(directory)),
     tokenOf,
+    transfers,
     trace,
   });
   const bytes = new SocketBytes();

@@ -5,11 +5,19 @@
 import { createHash } from 'node:crypto';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { type HttpResponse, sendResponse } from '@kvd/host';
+import {
+  type HttpExchange,
+  type HttpResponse,
+  noRoomError,
+  openOutput,
+  reserveResponse,
+  sendResponse,
+} from '@kvd/host';
 import { ERRORS, KvdError, type Request, type Response, type TokenId } from '@kvd/store-protocol';
 import type { Requester } from '../requests/requester.js';
 import { percentDecode, type Query } from './query.js';
 import type { RequestHeaders } from './request-headers.js';
+import { exceptionResponse } from './respond.js';
 
 type SuccessResponse = Exclude<Response, { type: 'error' }>;
 
@@ -42,15 +50,18 @@ export class HttpCall<Body = unknown> {
   readonly headers: RequestHeaders;
   readonly body: Body;
   readonly listFormat: ListFormat;
+  readonly request: IncomingMessage;
+  readonly response: ServerResponse;
   #clusterVersion: Promise<number> | undefined;
 
   constructor(
-    readonly request: IncomingMessage,
-    readonly response: ServerResponse,
+    readonly exchange: HttpExchange,
     /** Sends requests to the replica with the token of this request. */
     readonly requester: Requester,
     private readonly input: RequestInput<Body>,
   ) {
+    this.request = exchange.request;
+    this.response = exchange.response;
     this.rawKey = input.rawKey;
     this.query = input.query;
     this.headers = input.headers;
@@ -102,7 +113,13 @@ export class HttpCall<Body = unknown> {
   }
 
   send(httpResponse: HttpResponse): void {
-    sendResponse(this.request, this.response, httpResponse);
+    const { exchange, request, response } = this;
+    const { length } = httpResponse.body;
+    if (reserveResponse(exchange, length)) return sendResponse(request, response, httpResponse);
+    if (request.method === 'GET') return sendResponse(request, response, exceptionResponse(noRoomError()));
+    // A write has taken effect, so its result is sent anyway. The limit on concurrent requests bounds these.
+    openOutput(exchange).resize(length);
+    sendResponse(request, response, httpResponse);
   }
 }
 

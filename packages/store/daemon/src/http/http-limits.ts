@@ -1,5 +1,8 @@
 /** The limits of the HTTP server on connections, requests and their duration. */
 
+/** The TransferBudget of the port, for HTTP and WebSockets together. */
+export const TRANSFER_BYTES_MAX = 512 * 1024 * 1024;
+
 export interface HttpLimits {
   /** Open connections, WebSockets included. */
   readonly connections: number;

@@ -1,6 +1,8 @@
 /** The kinds of body that a route can declare. Each has its description for OpenAPI, its size limit and its parser. */
 import {
+  isNestedDeeperThan,
   JOB_DATA_BYTES_MAX,
+  JSON_DEPTH_MAX,
   JsonText,
   messageOf,
   parseJson,
@@ -84,6 +86,9 @@ function textOf(bytes: Buffer): string {
 }
 
 function jsonOf(text: string, parse: (text: string) => unknown): unknown {
+  // The limit applies to a job's data, which a transaction wraps in further levels.
+  if (isNestedDeeperThan(2 * JSON_DEPTH_MAX, text))
+    throw badRequest(`the body has more than ${JSON_DEPTH_MAX} levels of nesting`);
   try {
     return parse(text);
   } catch (error) {

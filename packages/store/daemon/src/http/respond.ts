@@ -1,13 +1,6 @@
-/** What the daemon adds to the responses of @kvd/host: the reasons of errors, and server-sent events. */
-import { COMMON_HEADERS, errorJsonResponse, type HttpResponse } from '@kvd/host';
+/** What the daemon adds to the responses of @kvd/host: the reasons of errors. */
+import { errorJsonResponse, type HttpResponse } from '@kvd/host';
 import { type ErrorCode, KvdError, reasonOf } from '@kvd/store-protocol';
-
-export const EVENT_STREAM_HEADERS = {
-  ...COMMON_HEADERS,
-  'Content-Type': 'text/event-stream',
-  // Otherwise nginx buffers events until it has a few KiB.
-  'X-Accel-Buffering': 'no',
-};
 
 /** Builds the response for an error code, with the matching HTTP status. */
 export function httpErrorResponse(

@@ -10,6 +10,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Certificates, HttpResponse, ProtectedMode } from '@kvd/host';
 import type { Refusal, RequiredPermission, TokenId } from '@kvd/store-protocol';
+import type { TransferBudget } from '@kvd/socket';
 import type { ReplicaApi } from '@kvd/store-service';
 import type { Authorizer } from '../auth/authorizer.js';
 import type { ReadAuditLog } from '../auth/read-audit-log.js';
@@ -128,6 +129,7 @@ export interface RouteTargets {
   readonly certificates: Certificates | null;
   /** The audit log of reads, or null if it is disabled. */
   readonly auditLog?: ReadAuditLog | null;
+  readonly transfers: TransferBudget;
   readonly watches: WatchStreams;
   readonly snapshots: SnapshotStreams;
   /** Streams the Paxos log to backup archives. */

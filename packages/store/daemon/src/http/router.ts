@@ -1,6 +1,6 @@
 /** route() finds the declaration of a request's route, authorizes the request, parses it and calls its handler. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { type HttpResponse, sendResponse } from '@kvd/host';
+import { type HttpResponse, readBody, sendResponse } from '@kvd/host';
 import {
   ADMIN,
   ANY_TOKEN,
@@ -11,7 +11,6 @@ import {
   type TokenId,
 } from '@kvd/store-protocol';
 import { tokenOf } from '../auth/identity.js';
-import { readBody } from './body.js';
 import { HttpCall, type RequestInput } from './call.js';
 import { Query, splitKey } from './query.js';
 import { parseHeaders } from './request-headers.js';
@@ -80,14 +79,15 @@ export async function route(
   if (selected.isStream && request.method === 'HEAD')
     return sendResponse(request, response, notAllowed('HEAD', resource));
 
+  const exchange = { request, response, transfers: targets.transfers, owner: token };
   try {
     let input = parseHead(selected, request, rawKey, remainingQuery);
     if (selected.body !== undefined) {
-      const rawBody = await readBody(request, response, selected.body.bytesMax, expectsContinue);
+      const rawBody = await readBody(exchange, selected.body.bytesMax, expectsContinue);
       const body = selected.body.parse(rawBody, request.headers['content-type'] ?? '', input.query);
       input = { ...input, rawBody, body };
     }
-    const call = new HttpCall(request, response, targets.requesters.forToken(token), input);
+    const call = new HttpCall(exchange, targets.requesters.forToken(token), input);
     if (hasTime(call.query)) await resolveTimesToRevisions(call);
     const httpResponse = await selected.handler(call, targets);
     if (httpResponse !== undefined) call.send(httpResponse);

@@ -46,11 +46,15 @@ export class WatchClient {
   }
 
   get isCongested(): boolean {
-    return this.sink.bufferedBytes > BUFFERED_BYTES_MAX;
+    return this.sink.bufferedBytes > BUFFERED_BYTES_MAX || this.lacksRoom;
   }
 
   get isDrained(): boolean {
-    return this.sink.bufferedBytes <= DRAINED_BYTES;
+    return this.sink.bufferedBytes <= DRAINED_BYTES && !this.lacksRoom;
+  }
+
+  private get lacksRoom(): boolean {
+    return this.sink.hasRoomFor?.(BUFFERED_BYTES_MAX) === false;
   }
 }
 

@@ -233,6 +233,10 @@ class Connection implements LogChannel, RemoteClient {
     return !this.isClosed;
   }
 
+  hasRoomFor(): boolean {
+    return true;
+  }
+
   /** A check may depend on the replica and on the time. */
   check(): void {
     if (this.client.dice.chance(0.08)) throw new Error('refused by the check');
@@ -268,6 +272,7 @@ class Connection implements LogChannel, RemoteClient {
       replica === null ||
       machine === null ||
       request.type === 'read-entries' ||
+      request.type === 'cancel-query' ||
       request.type === 'close-reader'
     )
       return;

@@ -4,10 +4,10 @@
  * events are for display only: a client that reads too slowly misses some, and a `lost` event tells it how many.
  */
 import type { ServerResponse } from 'node:http';
+import { EventStream } from '@kvd/host';
 import { KvdError, type Refusal, type TokenId } from '@kvd/store-protocol';
 import type { LiveHub, LiveSink } from '../../../live/live-hub.js';
 import type { HttpCall } from '../../call.js';
-import { EVENT_STREAM_HEADERS } from '../../respond.js';
 
 const STREAMS_MAX = 16;
 /** The most bytes buffered for one client. A replica emits at most a few hundred KB per second. */
@@ -26,11 +26,12 @@ export class LiveStreams {
   ) {}
 
   /** Streams events until either side closes the stream. The caller has checked the permissions. */
-  serve({ response, token }: HttpCall): void {
+  serve({ exchange, response, token }: HttpCall): void {
     if (this.hub.watchers >= STREAMS_MAX)
       throw new KvdError('KVD_OVERLOADED', `too many concurrent live streams (limit: ${STREAMS_MAX})`);
-    response.writeHead(200, EVENT_STREAM_HEADERS);
-    const stream = new LiveStream(response, this.replicaId);
+    const events = new EventStream(exchange);
+    events.begin();
+    const stream = new LiveStream(events, response, this.replicaId);
     const authTimer = setInterval(() => void this.#reauthorize(stream, token), REAUTHORIZE_MS);
     response.once('close', () => {
       clearInterval(authTimer);
@@ -51,14 +52,14 @@ class LiveStream implements LiveSink {
   #fullSinceMs: number | null = null;
 
   constructor(
+    private readonly events: EventStream,
     private readonly response: ServerResponse,
     private readonly replicaId: number,
   ) {}
 
   send(event: string, json: string): void {
-    const { destroyed, writableEnded, writableLength } = this.response;
-    if (destroyed || writableEnded) return;
-    if (writableLength > BUFFERED_BYTES_MAX) {
+    if (this.events.isClosed) return;
+    if (this.events.bufferedBytes > BUFFERED_BYTES_MAX) {
       this.#droppedEvents += 1;
       this.#fullSinceMs ??= performance.now();
       if (performance.now() - this.#fullSinceMs > STALLED_MS) this.response.destroy();
@@ -74,11 +75,10 @@ class LiveStream implements LiveSink {
   }
 
   end(code: string, message: string): void {
-    if (this.response.destroyed || this.response.writableEnded) return;
-    this.response.end(`event: ended\ndata: ${JSON.stringify({ code, message })}\n\n`);
+    this.events.end({ code, message });
   }
 
   #write(event: string, json: string): void {
-    this.response.write(`event: ${event}\ndata: ${json}\n\n`);
+    this.events.write(`event: ${event}\ndata: ${json}\n\n`);
   }
 }

@@ -11,8 +11,7 @@
  * If the replica rejects the watch before anything is sent, the response is an ordinary error. If the watch ends later,
  * an event of type `ended` is sent.
  */
-import type { ServerResponse } from 'node:http';
-import { disconnectIfStalled, jsonResponse } from '@kvd/host';
+import { EventStream, jsonResponse } from '@kvd/host';
 import {
   eventJson,
   KEY_BYTES_MAX,
@@ -27,7 +26,7 @@ import type { ReplicaApi, WatchSink } from '@kvd/store-service';
 import type { ReadAuditLog } from '../../../auth/read-audit-log.js';
 import { CapacityLimiter } from '../../../flow-control/capacity-limiter.js';
 import type { HttpCall } from '../../call.js';
-import { EVENT_STREAM_HEADERS, httpErrorResponse } from '../../respond.js';
+import { httpErrorResponse } from '../../respond.js';
 
 /** Each watch also counts against the server's limit on in-flight requests, so this leaves room for other requests. */
 const STREAMS_MAX = 512;
@@ -106,32 +105,33 @@ export class WatchStreams {
 class WatchStream implements WatchSink {
   readonly token: TokenId;
 
-  readonly #response: ServerResponse;
+  readonly #stream: EventStream;
   readonly #sendsProgressEvents: boolean;
 
   constructor(private readonly call: HttpCall) {
     this.token = call.token;
-    this.#response = call.response;
+    this.#stream = new EventStream(call.exchange);
     this.#sendsProgressEvents = /\btext\/event-stream\b/i.test(call.request.headers.accept ?? '');
   }
 
   /** The bytes buffered in the response and in the socket. */
   get bufferedBytes(): number {
-    return this.#response.writableLength;
+    return this.#stream.bufferedBytes;
+  }
+
+  hasRoomFor(bytes: number): boolean {
+    return this.#stream.hasRoomFor(bytes);
   }
 
   notify(_watchId: number, message: WatchMessage): void {
-    if (this.#response.destroyed) return;
+    if (this.#stream.isClosed) return;
     switch (message.type) {
       case 'created':
-        this.#response.writeHead(200, {
-          ...EVENT_STREAM_HEADERS,
-          'Kvd-Revision': String(message.revision),
-        });
+        this.#stream.begin({ 'Kvd-Revision': String(message.revision) });
         this.#sendProgress(`all events that follow are above revision ${message.revision}`, message.revision);
         return;
       case 'events':
-        this.#response.write(eventsText(message));
+        this.#stream.write(eventsText(message));
         return;
       case 'progress':
         this.#sendProgress(progressText(message), message.revision);
@@ -144,19 +144,18 @@ class WatchStream implements WatchSink {
 
   #sendProgress(text: string, revision: Revision): void {
     const event = this.#sendsProgressEvents ? `event: progress\ndata: {"revision":${revision}}\n` : '';
-    this.#response.write(`: ${text}\nid: ${revision}\n${event}\n`);
+    this.#stream.write(`: ${text}\nid: ${revision}\n${event}\n`);
   }
 
   /** `resumeRevision` tells the client from which revision to watch again. */
   #end({ code, message, resumeRevision }: EndedMessage): void {
     const ending = { code, message, resumeRevision };
-    if (!this.#response.headersSent) {
+    if (!this.call.response.headersSent) {
       const { status, headers } = httpErrorResponse(code, message);
       this.call.send(jsonResponse(status, ending, headers));
       return;
     }
-    this.#response.end(`event: ended\ndata: ${JSON.stringify(ending)}\n\n`);
-    disconnectIfStalled(this.#response);
+    this.#stream.end(ending);
   }
 }
 

@@ -1,0 +1,18 @@
+// A replica of kvd/log whose clients can ask for results of any size. Its parent asks for its metrics by messages.
+import { openLog } from '@kvd/log-library';
+
+const sized = (bytes) => (typeof bytes === 'number' ? new Uint8Array(bytes) : null);
+const unsettled = [];
+const log = await openLog({
+  ...JSON.parse(process.argv[2]),
+  machine: { apply: sized, snapshot: () => [], restore: () => undefined },
+  clients: {
+    check: () => true,
+    queries: { sized, never: () => new Promise((resolve) => unsettled.push(resolve)) },
+    entries: () => true,
+  },
+});
+const report = async () => ({ metrics: await log.metrics(), peakMib: process.resourceUsage().maxRSS / 1024 });
+process.on('message', () => void report().then((each) => process.send(each)));
+process.on('disconnect', () => process.exit());
+process.send(null);
