@@ -78,16 +78,16 @@ test('an old backup is migrated before any read, timer, task or command', async 
     Object.assign(machine, {
       version: 2,
       oldestVersion: 2,
-      upgrade: () => void calls.push('upgrade'),
+      migrations: { 2: () => void calls.push('migration') },
       nextTimer: () => void calls.push('nextTimer'),
       apply: (_amount: number, { version }: ApplyContext) => calls.push(`apply ${version}`),
     });
     const log = await logs.open(name, { machine });
-    t.equal(calls[0], 'upgrade');
+    t.equal(calls[0], 'migration');
     await log.submit(1, PATIENT);
     t.strictSame(
       calls.filter((call) => call !== 'nextTimer'),
-      ['upgrade', 'apply 2'],
+      ['migration', 'apply 2'],
     );
   }
 });

@@ -3,14 +3,7 @@ import { once } from 'node:events';
 import { rmSync, truncateSync } from 'node:fs';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
-import {
-  type ApplyContext,
-  type Log,
-  Rejection,
-  replayLog,
-  type StatePosition,
-  type UpgradeContext,
-} from '@kvd/log-library';
+import { type ApplyContext, type Log, Rejection, replayLog, type StatePosition } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 
@@ -48,11 +41,13 @@ class Migrating extends Stored {
   oldestVersion = 1;
   failsHalfway = false;
 
-  upgrade(_position: StatePosition): void {
-    this.state = { ...this.state, total: 100 * this.state.total + 1 };
-    this.storage.state = this.state;
-    if (this.failsHalfway) throw new Error('half-way');
-  }
+  migrations = {
+    2: (): void => {
+      this.state = { ...this.state, total: 100 * this.state.total + 1 };
+      this.storage.state = this.state;
+      if (this.failsHalfway) throw new Error('half-way');
+    },
+  };
 }
 
 for (const [when, deposit] of Object.entries({ 'after a command': 5, 'of a new cluster': 0 }))
@@ -79,27 +74,6 @@ for (const [when, deposit] of Object.entries({ 'after a command': 5, 'of a new c
     await open(later);
     t.match(later, { restores: 0, state: { total: 100 * deposit + 2 } }, 'a later command ends the doubt');
   });
-
-test('upgrade() learns the version of the state, and a replay refuses a program that has dropped it', async (t) => {
-  const { open, closeAll, dataOf } = await logCluster(t, 1);
-  const calls: UpgradeContext[] = [];
-  for (const version of [2, 4]) {
-    const upgrade = (context: UpgradeContext): void => void calls.push(context);
-    await (await open(Object.assign(new Counter(), { version, oldestVersion: 1, upgrade }))).submit(
-      1,
-      PATIENT,
-    );
-    await closeAll();
-  }
-  t.strictSame(calls, [
-    { index: 0, version: 2, fromVersion: 1 },
-    { index: 1, version: 4, fromVersion: 2 },
-  ]);
-  const dropped = () => Object.assign(new Counter(), { version: 4, oldestVersion: 4 });
-  const refusal = { code: 'KVD_MACHINE_FAILED', message: /to version 4 after index 1.* no upgrade\(\)/ };
-  await t.rejects(open(dropped()), refusal);
-  await t.rejects(replayLog({ data: dataOf(1), machine: dropped() }), refusal);
-});
 
 test('a snapshot() that cannot work shows at the first start', async (t) => {
   const { open } = await logCluster(t, 1);

@@ -64,7 +64,8 @@ test('a regular snapshot of index 0 is restored too', async (t) => {
 test('the migration of a new cluster is not repeated', async (t) => {
   const { open, closeAll } = await logCluster(t, 1);
   const { state, machine } = sharedState();
-  const migrating = () => machine({ version: 2, oldestVersion: 1, upgrade: () => void (state.total += 100) });
+  const migrating = () =>
+    machine({ version: 2, oldestVersion: 1, migrations: { 2: () => void (state.total += 100) } });
   await (await open(migrating())).submit(5, PATIENT);
   await closeAll();
   t.equal(await (await open(migrating())).submit(1, PATIENT), 106);

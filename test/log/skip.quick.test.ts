@@ -9,10 +9,11 @@ import {
   Rejection,
   replayLog,
   restoreLog,
-  type StatePosition,
+  type Migrations,
   storedEntries,
 } from '@kvd/log-library';
 import { type Test, test } from 'tap';
+import { migrationsThrough } from '../support/migrations.js';
 import { seededRandom, testSeed } from '../support/random.js';
 import { backupOf, collect, emptyDirectory, filesOf } from './support/closed-logs.js';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
@@ -85,9 +86,11 @@ class Bank implements Machine<Command, number> {
     return next.cents;
   }
 
-  upgrade(_position: StatePosition): void {
-    this.events.push({ type: 'migration' });
-    this.account = migrate(this.account);
+  get migrations(): Migrations {
+    return migrationsThrough(this.version, () => {
+      this.events.push({ type: 'migration' });
+      this.account = migrate(this.account);
+    });
   }
 
   nextTimer() {

@@ -74,8 +74,8 @@ test('a migration and its snapshot are outside every transaction', async (t) => 
   const bank = new Bank();
   await (await open(bank)).submit(1, PATIENT);
   await closeAll();
-  const upgrade = () => void bank.snapshot();
-  const log = await open(Object.assign(bank, { version: 2, oldestVersion: 1, upgrade }));
+  const migrations = { 2: () => void bank.snapshot() };
+  const log = await open(Object.assign(bank, { version: 2, oldestVersion: 1, migrations }));
   while ((await log.status()).version < 2) await log.submit(1, PATIENT);
   await log.submit(1, PATIENT);
   t.strictSame(new Set(bank.calls.filter((call) => typeof call === 'string')), new Set(['snapshot']));

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
-import type { ApplyContext, StatePosition } from '@kvd/machine';
+import type { ApplyContext, Migrations, StatePosition } from '@kvd/machine';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 
@@ -74,10 +74,12 @@ class Migrating extends Counter {
   oldestVersion = 1;
   readonly calls: string[] = [];
 
-  upgrade({ version, index }: StatePosition): void {
-    this.calls.push(`upgrade to ${version} at ${index}`);
-    this.state = { ...this.state, total: 100 * this.state.total };
-  }
+  readonly migrations: Migrations<Migrating> = {
+    2({ version, index }) {
+      this.calls.push(`migration to ${version} at ${index}`);
+      this.state = { ...this.state, total: 100 * this.state.total };
+    },
+  };
 
   override snapshot(position?: StatePosition): Iterable<Uint8Array> {
     this.calls.push(`snapshot of ${position?.version} at ${position?.index}`);
@@ -85,7 +87,7 @@ class Migrating extends Counter {
   }
 }
 
-test('upgrade() migrates every replica before the first read of its version', async (t) => {
+test('every replica is migrated before the first read of its version', async (t) => {
   const { open, openThree, closeAll, dataOf } = await logCluster(t, 3);
   await (await openThree(() => new Counter()))[0].submit(3, PATIENT);
   await closeAll();
@@ -96,7 +98,7 @@ test('upgrade() migrates every replica before the first read of its version', as
     t.equal(await log.read(() => machines[at]?.state.total, PATIENT), 300);
     // A replica that was closed early takes its initial snapshot only now.
     const calls = machines[at]?.calls.filter((call) => call !== 'snapshot of 1 at 0');
-    t.strictSame([...new Set(calls)], ['snapshot of 1 at 1', 'upgrade to 2 at 1']);
+    t.strictSame([...new Set(calls)], ['snapshot of 1 at 1', 'migration to 2 at 1']);
   }
 
   t.comment('a restart replays the migration, and a new disk gets a snapshot from after it');
@@ -111,7 +113,7 @@ test('upgrade() migrates every replica before the first read of its version', as
 test('a cluster that begins with a later version is migrated before anything else', async (t) => {
   const machine = new Migrating();
   await (await logCluster(t, 1)).open(machine);
-  t.strictSame(machine.calls, ['upgrade to 2 at 0', 'snapshot of 2 at 0']);
+  t.strictSame(machine.calls, ['migration to 2 at 0', 'snapshot of 2 at 0']);
 });
 
 test('a version takes effect although a snapshot blocks its replica for several election timeouts', async (t) => {

@@ -392,8 +392,8 @@ finds(
 );
 finds(
   'a migration is missed',
-  /^(upgrade|state|hash)/,
-  inState(({ driver }) => wrap(driver, 'upgrade', () => () => undefined)),
+  /^(migration|state|hash)/,
+  inState(({ driver }) => wrap(driver, 'migrate', () => () => undefined)),
   upgrading(HOLDING_STORED),
 );
 

@@ -4,8 +4,9 @@ import { mkdtempSync, existsSync, readdirSync, readFileSync, rmSync, statSync, w
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { buffer, json } from 'node:stream/consumers';
-import { type ApplyContext, type Log, type Machine, Rejection } from '@kvd/log-library';
+import { type ApplyContext, type Log, type Machine, type Migrations, Rejection } from '@kvd/log-library';
 import type { Test } from 'tap';
+import { migrationsThrough } from '../../support/migrations.js';
 import { PATIENT } from './counter-logs.js';
 
 /** Its state depends on every command, its context and every migration. It rejects the commands that end in `!`. */
@@ -27,8 +28,8 @@ export class Digest implements Machine<string, number> {
     return context.index;
   }
 
-  upgrade({ index, version }: { index: number; version: number }): void {
-    this.mix(index, version);
+  get migrations(): Migrations {
+    return migrationsThrough(this.version, ({ index, version }) => this.mix(index, version));
   }
 
   snapshot(): Uint8Array[] {

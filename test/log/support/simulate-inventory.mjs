@@ -5,16 +5,16 @@ import path from 'node:path';
 import { simulate } from 'kvd/log/test';
 import { Inventory } from './sqlite.mjs';
 
-function create(version) {
+function create(changes) {
   const directory = fs.mkdtempSync(path.join(import.meta.dirname, 'simulated-'));
-  return Object.assign(new Inventory(directory), { version, directory });
+  return Object.assign(new Inventory(directory), changes, { directory });
 }
 
 const itemOf = (random) => ({ sku: `s${Math.floor(random() * 3)}`, units: 1 + Math.floor(random() * 5) });
 
 await simulate({
-  previous: () => create(1),
-  machine: () => create(2),
+  previous: () => create({ version: 1, migrations: {} }),
+  machine: () => create({}),
   command(random) {
     const type = ['receive', 'receive', 'ship', 'setReserve'][Math.floor(random() * 4)];
     return type === 'ship' ? { type, items: [itemOf(random), itemOf(random)] } : { type, ...itemOf(random) };

@@ -3,12 +3,14 @@ import { json } from 'node:stream/consumers';
 import {
   type ApplyContext,
   type Machine,
+  type Migrations,
   Rejection,
   type RestoreContext,
   type SnapshotChunks,
   type StatePosition,
   type Timer,
 } from '@kvd/machine';
+import { migrationsThrough } from '../../support/migrations.js';
 
 export interface Deposit {
   readonly account: string;
@@ -71,8 +73,9 @@ export class StoredLedger extends Ledger {
 
 export type HoldCommand = Deposit | { readonly release: string };
 
-/** Uses every optional method. A deposit is held for a while, and version 2 adds a fee to every account. */
+/** Uses every optional method. A deposit is held for a while, and each later version adds a fee to every account. */
 export class HoldingLedger implements Machine<HoldCommand> {
+  version = 1;
   state = { schema: 1, balances: {} as Record<string, number>, holds: {} as Record<string, number> };
 
   /** With `storage`, a crash leaves the machine a few commands behind, and may undo its migration. */
@@ -103,7 +106,11 @@ export class HoldingLedger implements Machine<HoldCommand> {
     return Object.keys(holds).length;
   }
 
-  upgrade({ version, index }: StatePosition): void {
+  get migrations(): Migrations {
+    return migrationsThrough(this.version, (position) => this.migrate(position));
+  }
+
+  private migrate({ version, index }: StatePosition): void {
     const { balances } = this.state;
     for (const [account, cents] of Object.entries(balances)) balances[account] = cents - 1;
     this.state.schema = version;

@@ -48,6 +48,8 @@ export const LOG_CAPABILITIES = {
   // Release 0.12.0
   /** A replica of `kvd/log` that is closing asks the leader to compare the states once more. */
   'requested-comparisons': 14,
+  /** The log of `kvd/log` lists the migrations with which a version began, so that a replay runs the same ones. */
+  'listed-migrations': 14,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

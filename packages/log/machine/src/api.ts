@@ -16,6 +16,8 @@ export interface ReadContext {
    * index of the last command, except between a recovery with `skip` and the next command.
    */
   readonly index: number;
+  /** The version whose shape the state has. During a deployment, it is lower than the program's own. */
+  readonly version: number;
 }
 
 /** The options of `log.submit()`. */

@@ -35,6 +35,7 @@ export {
   runInTransaction,
   synchronous,
 } from './driver/machine-driver.js';
+export { MigrationTable } from './driver/migrations.js';
 export { ClientSessions } from './deduplication/client-sessions.js';
 export { isMirrorFile } from './command-index/index-files.js';
 export { MachineState } from './state/machine-state.js';

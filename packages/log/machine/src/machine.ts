@@ -28,11 +28,12 @@ export interface StatePosition {
 /** The position of a snapshot in the log. */
 export type RestoreContext = StatePosition;
 
-/** Where a migration runs. `version` is the one that takes effect. */
-export interface UpgradeContext extends StatePosition {
-  /** The version whose shape the state has. It is 1 for the initial state of a new cluster. */
-  readonly fromVersion: number;
-}
+/**
+ * A machine's migrations, by version. The function for N takes the state from the shape of version N - 1 to that of N. Its `this` is
+ * the machine, and its argument has N and the index of the last command. To type `this`, declare `migrations: Migrations<Ledger>`.
+ */
+// oxlint-disable-next-line typescript/no-explicit-any -- The interface Machine cannot name the class that implements it.
+export type Migrations<M = any> = Readonly<Record<number, (this: M, position: StatePosition) => void>>;
 
 /** Something that is due at a certain time. */
 export interface Timer<Command = unknown> {
@@ -97,14 +98,13 @@ export interface Machine<Command = unknown, Result = unknown> {
    */
   readonly oldestVersion?: number;
   /**
-   * Migrates the state where a version above 1 takes effect, before any command or read of that version. It must be
-   * synchronous and deterministic, and an exception stops this replica. It is called for every new version, but only once if a
-   * deployment skips versions, and with index 0 if a cluster begins with a later version. So choose the steps by
-   * `fromVersion`. Keep them while any snapshot, backup or archive precedes them: a replica that must repeat a migration stops
-   * if this method is missing. It runs once on each state: a machine with `durableIndex()` that has no later command is
-   * restored at a start, before it is migrated again.
+   * A function for each version that changes the shape of the state. Each runs once on each state, in ascending order, before any
+   * command or read of its version. That also holds if a deployment skips versions, and for the initial state of a new cluster, which
+   * counts as version 1. They must be synchronous and deterministic, and an exception stops this replica.
+   *
+   * Keep a function while any snapshot, backup or archive precedes it. A replica stops if it has to repeat one that is missing.
    */
-  upgrade?(context: UpgradeContext): void;
+  readonly migrations?: Migrations;
   /**
    * Returns the earliest timer, from the state alone, or undefined. The leader calls it after each batch of commands, so it
    * should be cheap. Once the log's time has reached `atMs`, the leader submits the command, which is applied like any

@@ -1,9 +1,9 @@
 /**
  * Makes a new version of apply() take effect. Every replica reports its version to the others. When all have a newer
  * one, the leader holds commands back, and proposes `prepare-version`, at which every replica takes a snapshot. When
- * all have stored theirs, it proposes `set-version`.
+ * all have stored theirs, it proposes `begin-version`.
  *
- * Rule: `set-version` has an effect only if no command was applied since its `prepare-version`.
+ * Rule: `begin-version` has an effect only if no command was applied since its `prepare-version`.
  * Why it matters: once a version is in effect, every member has a snapshot of all commands of earlier versions. So a
  *   program without the old rules never replays one of them, whenever the members have crashed.
  *
@@ -16,7 +16,7 @@ import type { Identity, Incarnation, Member, Slot } from '@kvd/paxos';
 import { supports } from '@kvd/protocol';
 import { isCaughtUp, proposeHere } from './requests.js';
 import type { MachineState } from './state/machine-state.js';
-import type { Entry, Message, VersionReport } from './wire.js';
+import type { Entry, Message, VersionChange, VersionReport } from './wire.js';
 
 /** A report counts for this many election timeouts. */
 const REPORT_ELECTIONS = 2;
@@ -144,22 +144,23 @@ export class VersionManager {
     this.isUpgrading = isPrepared && this.ticks - this.ableAtTick < toTicks(this.attempt.patienceMs);
     if (reports.length < replicas.length || version <= head.version) return;
     const { preparedSlot } = head;
-    if (head.version === 0) return this.propose({ type: 'set-version', version, preparedSlot });
+    if (head.version === 0) return this.propose(this.changeTo(version));
     if (!reports.every(({ canSnapshot }) => canSnapshot)) return;
     this.isUpgrading = true;
     this.ableAtTick = this.ticks;
     if (head.preparedVersion !== version) this.propose({ type: 'prepare-version', version });
     else if (reports.every(({ snapshotSlot }) => snapshotSlot >= preparedSlot))
-      this.propose({
-        type: this.recordsMigration ? 'migrate-to-version' : 'set-version',
-        version,
-        preparedSlot,
-      });
+      this.propose(this.changeTo(version));
   }
 
-  /** A later program may have dropped upgrade() with the old rules, and would replay the new commands on the old shape. */
-  private get recordsMigration(): boolean {
-    return this.state.driver.hasMigrations && supports(this.log.cluster.version, 'recorded-migrations');
+  /** The entry records the migrations, because a later program may have dropped one, and would replay on the old shape. */
+  private changeTo(version: number): VersionChange {
+    const { version: current, preparedSlot } = this.state.metadata.head;
+    const migrations = this.state.driver.migrations.between(current, version).map((each) => each.version);
+    if (supports(this.log.cluster.version, 'listed-migrations'))
+      return { type: 'begin-version', version, preparedSlot, migrations };
+    const isMigration = current > 0 && migrations.length > 0;
+    return { type: isMigration ? 'migrate-to-version' : 'set-version', version, preparedSlot };
   }
 
   private propose(entry: Entry): void {

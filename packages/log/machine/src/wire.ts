@@ -28,6 +28,7 @@ import { pageCodec } from './command-index/index-records.js';
 import { runsCodec } from './outcomes/outcome-runs.js';
 
 export const GROUP_COMMANDS_MAX = 512;
+const MIGRATIONS_MAX = 65_536;
 export const SNAPSHOT_BLOCK_BYTES_MAX = 2 * 1024 * 1024;
 
 /** An application's command. */
@@ -87,8 +88,13 @@ const ENTRIES = {
   'skip-indexes': [6, { nextIndex: uint('index') }],
   /** Outcomes that an archive has missed (archive-records.ts). It changes no state. Requires the capability `agreed-outcomes`. */
   'late-outcomes': [7, { outcomes: runsCodec }],
-  /** Like `set-version`, from a program that has upgrade(). Requires the capability `recorded-migrations`. */
+  /** Like `set-version`, with at least one migration. Requires the capability `recorded-migrations`. */
   'migrate-to-version': [8, { version, preparedSlot: uint('slot') }],
+  /** Like `set-version`, with the versions whose migrations run. Requires the capability `listed-migrations`. */
+  'begin-version': [
+    9,
+    { version, preparedSlot: uint('slot'), migrations: list('migrations', MIGRATIONS_MAX, version) },
+  ],
   /** The sessions of remote clients (client-sessions.ts). They require the capability `client-sessions`. */
   'open-client': [16, { key: sessionFields.key, owner: ownerCodec }],
   'client-group': [
@@ -111,6 +117,7 @@ const ENTRIES = {
 
 export type Entry = OneOf<typeof ENTRIES>;
 export type Group = OneOf<typeof ENTRIES, 'group' | 'stamped-group'>;
+export type VersionChange = OneOf<typeof ENTRIES, 'set-version' | 'migrate-to-version' | 'begin-version'>;
 export type ClientGroup = OneOf<typeof ENTRIES, 'client-group'>;
 export const entryCodec = new Union<Entry>('entry', ENTRIES);
 

@@ -22,6 +22,7 @@ export interface SimulateOptions<
   M extends Machine<never> = Machine,
   Command = CommandOf<M>,
   Previous extends Machine<never> = never,
+  Listed extends () => Machine<never> = never,
 > {
   /**
    * Creates a machine in its initial state, which shares no state with any other. It is called for every start of a
@@ -31,12 +32,14 @@ export interface SimulateOptions<
    */
   readonly machine: () => M;
   /**
-   * Creates a machine of the program that `machine` replaces, to test a deployment and its migration. The cluster begins
-   * with it, and is upgraded one replica at a time, under faults. Both programs must give the same results until the new
-   * version takes effect, and get the same commands. `invariant` and `state` see only machines of the new program, once they
-   * have been migrated.
+   * Creates a machine of the program that `machine` replaces, to test a deployment and its migrations. A list has several programs,
+   * the oldest first. The cluster begins with the first, and is upgraded to each next one, a replica at a time and under faults.
+   * Replicas are restarted after each migration.
+   *
+   * All programs get the same commands. Each must give the results of its predecessor for commands of that one's version, and have
+   * all its migrations. `invariant` and `state` see only machines of the last program, once they have been migrated.
    */
-  readonly previous?: () => Previous;
+  readonly previous?: (() => Previous) | readonly Listed[];
   /**
    * Creates a command. `random()` returns a number from 0 up to 1, and must be its only source of variation. A seed
    * applies about 50 commands, so draw from a few keys, and include commands that delete or are rejected.
@@ -57,7 +60,7 @@ export interface SimulateOptions<
    */
   readonly state?: (machine: M) => unknown;
   /** Called once for each machine that is no longer used, to close and remove its files. It may be asynchronous. */
-  readonly dispose?: (machine: M | Previous) => unknown;
+  readonly dispose?: (machine: M | Previous | ReturnType<Listed>) => unknown;
   /** The number of runs, with consecutive seeds. Default: 100, or 1 if `seed` is given. */
   readonly seeds?: number;
   /** The seed of the first run. Pass that of a {@link SimulationError} to repeat its run. Default: 1. */
@@ -122,14 +125,15 @@ export async function simulate<
   // Without `const`, TypeScript widens the tag of `{ op: 'add' }` to a string before it knows the machine.
   const Command extends CommandOf<M> | DeepReadonly<CommandOf<M>> = CommandOf<M>,
   Previous extends Machine<never> = never,
->(options: SimulateOptions<M, Command, Previous>): Promise<SimulationSummary> {
+  Listed extends () => Machine<never> = never,
+>(options: SimulateOptions<M, Command, Previous, Listed>): Promise<SimulationSummary> {
   checkOptions(options);
   const { seed: firstSeed = 1, seeds = options.seed === undefined ? DEFAULT_SEEDS : 1 } = options;
-  const { previous, ...others } = options;
+  const { previous = [], ...others } = options;
   const application: Application<M> = {
     ...others,
     machine: () => options.machine(),
-    ...(previous && { previous: () => previous() }),
+    previous: (typeof previous === 'function' ? [previous] : previous).map((create) => () => create()),
   };
   const summary = { seeds, commands: 0, restores: 0 };
   for (let run = 0; run < seeds; run++) {
@@ -146,9 +150,11 @@ export async function simulate<
   return summary;
 }
 
-function checkOptions<M extends Machine<never>, Previous extends Machine<never>>(
-  options: SimulateOptions<M, unknown, Previous>,
-): void {
+function checkOptions<
+  M extends Machine<never>,
+  Previous extends Machine<never>,
+  Listed extends () => Machine<never>,
+>(options: SimulateOptions<M, unknown, Previous, Listed>): void {
   checkOptionNames('simulate()', options, [
     'machine',
     'previous',
@@ -164,9 +170,14 @@ function checkOptions<M extends Machine<never>, Previous extends Machine<never>>
   };
   for (const name of ['machine', 'command'] as const)
     check(typeof options[name] === 'function', `${name} must be a function that creates a ${name}`);
-  for (const name of ['previous', 'invariant', 'state', 'dispose'] as const)
+  for (const name of ['invariant', 'state', 'dispose'] as const)
     check(['undefined', 'function'].includes(typeof options[name]), `${name} must be a function`);
-  const { seed = 1, seeds = 1 } = options;
+  const { previous = [], seed = 1, seeds = 1 } = options;
+  const programs: unknown[] = Array.isArray(previous) ? [...previous] : [previous];
+  check(
+    programs.every((each) => typeof each === 'function'),
+    'previous must be a function, or a list of functions',
+  );
   check(Number.isSafeInteger(seed) && seed >= 0, 'seed must be an integer of at least 0');
   check(Number.isSafeInteger(seeds) && seeds >= 1, 'seeds must be a positive integer');
 }

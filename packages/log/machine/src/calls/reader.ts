@@ -83,8 +83,8 @@ export class Reader {
   }
 
   private get mayRead(): boolean {
-    const { isRestoring, awaitsMigration } = this.state;
-    return !isRestoring && !awaitsMigration && this.log.trust.mayServe;
+    const { isRestoring, awaitsMigration, machineVersion } = this.state;
+    return !isRestoring && !awaitsMigration && machineVersion !== null && this.log.trust.mayServe;
   }
 
   private request(round: Round): void {
@@ -98,9 +98,10 @@ export class Reader {
     this.rounds.delete(round);
     this.pendingReads -= round.reads.length;
     const index = this.state.metadata.jumps.positionAt(this.state.machineIndex);
+    const version = this.state.machineVersion as number;
     for (const { call, run } of round.reads) {
       try {
-        if (!call.isSettled) call.resolve(run({ index }));
+        if (!call.isSettled) call.resolve(run({ index, version }));
       } catch (error) {
         call.reject(error);
       }

@@ -12,19 +12,17 @@ import {
   type SnapshotChunks,
   type StatePosition,
   type Timer,
-  type UpgradeContext,
 } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { untilAborted } from '../until-aborted.js';
 import type { Head } from '../state/metadata.js';
+import { FIRST_VERSION, MigrationTable, type RecordedMigrations } from './migrations.js';
 import { RestoreFeed } from './restore-feed.js';
 
 /** Exists while a machine with storage of its own is being restored. */
 export const RESTORING = 'restoring';
 /** The index of a machine whose restore has not finished. Every snapshot is ahead of it. */
 const UNKNOWN_INDEX = -1;
-/** No state precedes it, so there is nothing to migrate. */
-export const FIRST_VERSION = 1;
 
 /** The machines that this process may have changed. */
 const usedMachines = new WeakSet<object>();
@@ -81,6 +79,7 @@ export function checkMachine(machine: Machine<never>): void {
     );
   if (!Number.isSafeInteger(oldestVersion) || oldestVersion < 1 || oldestVersion > version)
     refuse('machine.oldestVersion must be an integer from 1 to machine.version');
+  void new MigrationTable(machine);
 }
 
 export class MachineDriver {
@@ -95,6 +94,7 @@ export class MachineDriver {
   readonly hasTransactions: boolean;
   readonly hasHash: boolean;
   readonly hasTimers: boolean;
+  readonly migrations: MigrationTable;
   readonly hasMigrations: boolean;
   readonly oldestVersion: number;
   /** Ends the wait for durableIndex() and restore(), which cannot be stopped. A restore then counts as interrupted. */
@@ -111,7 +111,8 @@ export class MachineDriver {
     // A machine may have data in fields with these names.
     this.hasHash = typeof machine.hash === 'function';
     this.hasTimers = typeof machine.nextTimer === 'function';
-    this.hasMigrations = typeof machine.upgrade === 'function';
+    this.migrations = new MigrationTable(machine);
+    this.hasMigrations = this.migrations.all.length > 0;
   }
 
   get isRestoring(): boolean {
@@ -191,36 +192,42 @@ export class MachineDriver {
   }
 
   /**
-   * Called where a version takes effect. A machine that has a later command has been through this. `isMigration`: the program
-   * that introduced the version had upgrade(). @throws MachineError
+   * Called where `position.version` takes the place of `earlierVersion`. A machine that has a later command has been through this.
+   *
+   * Rule: the migrations that run are those between the state's version and the one that takes effect, whatever later ones the
+   *   program has, and they are the ones that the log has recorded.
+   * Why: a replica may repeat this step from an earlier snapshot, with any later program, while others never repeat it.
+   * @throws MachineError
    */
-  upgrade(context: UpgradeContext, isMigration: boolean): void {
-    const { index, version } = context;
+  migrate(earlierVersion: number, { index, version }: StatePosition, recorded: RecordedMigrations): void {
     this.requireVersion(version);
     // Every command follows this call or a restore.
     usedMachines.add(this.machine);
-    if (version === FIRST_VERSION || this.index > index || version <= this.migratedVersion) return;
-    if (!this.hasMigrations && !isMigration) return;
-    if (!this.hasMigrations)
+    const from = Math.max(FIRST_VERSION, earlierVersion, this.migratedVersion);
+    if (this.index > index || version <= from) return;
+    const difference = this.migrations.differenceFrom(recorded, from, version);
+    if (difference !== null)
       throw new MachineError(
-        `upgrade() migrated the state to version ${version} after index ${index}, and must do so again from an earlier snapshot, but this program has no upgrade(). Put that migration back`,
+        `the state must be migrated from version ${from} to ${version} after index ${index}, as the cluster has done, but ${difference}`,
       );
-    this.migratedVersion = version;
-    try {
-      synchronous(this.machine.upgrade?.(context));
-    } catch (cause) {
-      throw new MachineError(
-        `upgrade() to version ${version} failed after index ${index}`,
-        { cause },
-        'That version has taken effect, so an older program cannot start: correct upgrade(), and open the log again',
-      );
+    for (const migration of this.migrations.between(from, version)) {
+      this.migratedVersion = version;
+      try {
+        synchronous(migration.run({ index, version: migration.version }));
+      } catch (cause) {
+        throw new MachineError(
+          `migrations[${migration.version}] failed after index ${index}`,
+          { cause },
+          `Version ${version} has taken effect, so an older program cannot start: correct the migration, and open the log again`,
+        );
+      }
     }
   }
 
   /**
    * True if the machine must be restored from this snapshot, because its index does not say whether it has been migrated.
    *
-   * Rule: upgrade() runs only on a state that this process has restored or built with commands.
+   * Rule: a migration runs only on a state that this process has restored or built with commands.
    * Why it holds: a migration has no index of its own, and directly follows a snapshot that every member has
    *   (version-manager.ts). A machine without a later command may have done all, a part or nothing of it.
    */

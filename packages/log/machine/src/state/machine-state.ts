@@ -223,6 +223,13 @@ export class MachineState implements StateMachine, StateParts {
     return Math.max(this.index, this.driver.index);
   }
 
+  /** The version whose shape the machine has. Null before the first, and while the machine may be past a change that the metadata awaits. */
+  get machineVersion(): number | null {
+    const { index, version, preparedVersion } = this.metadata.head;
+    if (version === 0 || (this.driver.index > index && preparedVersion > version)) return null;
+    return Math.max(version, this.driver.migratedVersion);
+  }
+
   get index(): number {
     return this.metadata.head.index;
   }

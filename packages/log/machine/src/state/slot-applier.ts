@@ -7,11 +7,12 @@ import { clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
 import { decodeOutcome, decodeValue, encodeOutcome, MISSING, type Outcome } from '@kvd/protocol/machine';
 import { type ClientGroup, type EncodedCommand, type Entry, entryCodec, type Group } from '../wire.js';
+import { migrationsIn } from '../driver/migrations.js';
 import type { ApplyJournal, IdOutcome } from '../files/apply-journal.js';
 import type { ClientSessions } from '../deduplication/client-sessions.js';
 import type { CommandIndex } from '../command-index/command-index.js';
 import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from '../deduplication/id-table.js';
-import { FIRST_VERSION, type MachineDriver } from '../driver/machine-driver.js';
+import type { MachineDriver } from '../driver/machine-driver.js';
 import type { Metadata } from './metadata.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { type OutcomeRun, OVERHEAD_BYTES } from '../outcomes/outcome-runs.js';
@@ -111,7 +112,7 @@ export class SlotApplier {
     for (const bytes of batch.commands) {
       const entry = decodeAs(entryCodec, bytes, 'entry');
       if (!('commands' in entry)) {
-        // A change of version may call upgrade() and snapshot().
+        // A change of version may call migrations and snapshot().
         if (this.isInTransaction) yield 'end-transaction';
         results.push(this.changeSettings(entry, slot));
         continue;
@@ -351,11 +352,8 @@ export class SlotApplier {
     }
     const isPrepared = head.preparedVersion === entry.version && head.preparedSlot === entry.preparedSlot;
     if (head.version > 0 && !isPrepared) return false;
-    const fromVersion = Math.max(FIRST_VERSION, head.version);
-    this.deps.driver.upgrade(
-      { index: head.index, version: entry.version, fromVersion },
-      entry.type === 'migrate-to-version',
-    );
+    const position = { index: head.index, version: entry.version };
+    this.deps.driver.migrate(head.version, position, migrationsIn(entry));
     head.version = entry.version;
     this.deps.onVersion?.(entry.version);
     return true;

@@ -31,6 +31,8 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
   inheritedIndex = 0;
   /** True while the task of whileLeader() runs. */
   hasLeaderTask = false;
+  /** Set by the deployments that follow the first. */
+  installedProgram: number | null = null;
   readonly appliedSlots = new Set<Slot>();
   private hasChangedRule = false;
   private hasLostPower = false;
@@ -45,8 +47,8 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
     const { checks, commands } = world;
     const storage = this.storages.get(incarnation) ?? new Map<string, unknown>();
     if (checks.application.usesStorage === true) this.storages.set(incarnation, storage);
-    const isUpgraded = this.hasNewProgram;
-    const opened = await checks.pool.open({ storage, isUpgraded, appliedVersion: commands.appliedVersion });
+    const start = { storage, isUpgraded: this.isUpgraded, appliedVersion: commands.appliedVersion };
+    const opened = await checks.pool.open(this.nextProgram, start);
     this.machine = new HostedMachine(new CheckedMachine(name, opened, checks), {
       name,
       storage,
@@ -84,10 +86,15 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
     return this.world.plan.wrongOutcome === undefined || this.hasLostPower;
   }
 
-  /** True if the next process runs the new program. The previous one must first have left some state. */
-  get hasNewProgram(): boolean {
+  /** The program that the next process runs. */
+  get nextProgram(): number {
+    return this.installedProgram ?? Math.min(this.world.checks.pool.lastProgram, Number(this.isUpgraded));
+  }
+
+  /** True once the first deployment has reached this replica. The previous program must first have left some state. */
+  private get isUpgraded(): boolean {
     const { clock, plan, checks } = this.world;
-    if (checks.application.previous !== undefined && checks.reference.commands.length === 0) return false;
+    if (checks.pool.lastProgram > 0 && checks.reference.commands.length === 0) return false;
     return clock.nowMs >= (plan.newProgramMs[this.id - 1] ?? 0);
   }
 

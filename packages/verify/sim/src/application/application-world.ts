@@ -14,12 +14,15 @@ import type { Checks } from './checked-machine.js';
 import { CommandChecker } from './command-checker.js';
 import { CorruptionChecker, isCopy } from './corruption-checker.js';
 import { HistoryChecker } from './history-checker.js';
-import type { ApplicationPlan } from './plan.js';
+import { type ApplicationPlan, FAULTS_END_MS } from './plan.js';
 import { Readers } from './readers.js';
 import { RemoteClients } from './remote-clients.js';
 import { TimeChecker } from './time-checker.js';
 import { Workload } from './workload.js';
 
+const FIRST_COMMAND_MS = 500;
+/** A deployment that follows another restarts each replica within this period after its beginning. */
+const RESTART_MS = [500, 2_000] as const;
 const RECOVERY_POLL_MS = 200;
 /** A run in which no state has a majority ends this long after its faults. */
 const UNDECIDED_MS = 15_000;
@@ -39,7 +42,10 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   private readonly responsive = new Set<ApplicationHost>();
   /** The index that all members and readers must reach. Timers may keep adding commands, so it is fixed once all respond. */
   private finalIndex: number | null = null;
+  /** True once a command has the version of the program that is being deployed. */
   private hasUpgraded = false;
+  /** Until then, the latest deployment restarts replicas, and callers submit commands. */
+  private deployingUntilMs = 0;
   private whyNotRecovered = 'the faults have not ended';
 
   constructor(
@@ -63,7 +69,10 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
 
   async run(): Promise<void> {
     this.startHosts();
-    this.workload.start();
+    this.workload.start(
+      FIRST_COMMAND_MS,
+      this.checks.pool.lastProgram > 1 ? FAULTS_END_MS : this.plan.faultsEndMs,
+    );
     this.readers.start();
     this.archiver.poll();
     this.remoteClients?.start();
@@ -81,8 +90,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       for (const host of this.hosts) this.guard(() => this.history.checkRetention(host));
       if (this.clock.nowMs > this.plan.faultsEndMs + UNDECIDED_MS && this.corruption.lacksMajority) break;
       if (this.pendingWork.length > 0) await this.finishWork();
-      if (!this.hasUpgraded && this.commands.appliedVersion === this.checks.application.upgradesTo)
-        this.onUpgraded();
+      if (this.checks.application.upgradesTo !== undefined) await this.advanceDeployments();
     }
     if (this.whyNotRecovered !== '' && !this.corruption.lacksMajority)
       this.violation ??= liveness('recovery', `long after the last fault, ${this.whyNotRecovered}`);
@@ -134,10 +142,40 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       });
   }
 
-  /** Restarts some replicas at the first moment at which their program may drop the old rules. */
+  private async advanceDeployments(): Promise<void> {
+    const { reference } = this.checks;
+    if (!this.hasUpgraded && this.commands.appliedVersion === (reference.machine.version ?? 1))
+      this.onUpgraded();
+    if (!this.hasUpgraded || !this.hasFurtherDeployment || this.violation !== null) return;
+    if (this.clock.nowMs < Math.max(FAULTS_END_MS, this.deployingUntilMs)) return;
+    this.betweenEvents(() => this.deployNext());
+    await this.finishWork();
+  }
+
+  private get hasFurtherDeployment(): boolean {
+    return this.checks.reference.opened.program < this.checks.pool.lastProgram;
+  }
+
+  /** Restarts some replicas at the first moment at which their program may drop the old rules. They repeat the migration. */
   private onUpgraded(): void {
     this.hasUpgraded = true;
-    for (const host of this.hosts) if (this.random.chance(0.5)) this.clock.after(0, () => host.crash('some'));
+    const drawn = this.hosts.filter(() => this.random.chance(0.5));
+    for (const host of drawn.length > 0 ? drawn : this.hosts.slice(0, 1))
+      this.clock.after(0, () => host.crash('some'));
+  }
+
+  private async deployNext(): Promise<void> {
+    const { clock, random, checks } = this;
+    await checks.reference.deployNext();
+    const { program } = checks.reference.opened;
+    this.hasUpgraded = false;
+    this.deployingUntilMs = clock.nowMs + FAULTS_END_MS;
+    this.workload.start(clock.nowMs, this.deployingUntilMs);
+    for (const host of this.hosts)
+      clock.after(host.id > this.plan.newProgramMs.length ? 0 : random.between(...RESTART_MS), () => {
+        host.installedProgram = program;
+        host.stop();
+      });
   }
 
   private pollRecovery(): void {
@@ -168,7 +206,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   /** A replica that still runs the previous program, because a fault has made it miss its restart. */
   private get outdatedHost(): ApplicationHost | undefined {
     return this.hosts.find(
-      (host) => host.isUp && host.machine?.checked.isPrevious === true && host.hasNewProgram,
+      (host) => host.isUp && host.machine !== null && host.machine.checked.program < host.nextProgram,
     );
   }
 
@@ -190,6 +228,8 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     }
     if (this.outdatedHost !== undefined) return `${this.outdatedHost.name} runs the previous program`;
     if (this.awaitsUpgrade) return 'the new version is not in effect';
+    if (this.hasFurtherDeployment || this.clock.nowMs < this.deployingUntilMs)
+      return 'a deployment has not ended';
     if (this.remoteClients?.hasPendingCalls === true) return 'a remote client waits';
     this.finalIndex ??= reference.commands.length;
     const { finalIndex, readers } = this;

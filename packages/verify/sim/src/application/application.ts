@@ -1,5 +1,7 @@
 /** What a run needs to know about the application. simulate.ts documents the members that users set. */
-import type { Machine } from '@kvd/machine';
+import { encodeValue, type Machine, synchronous } from '@kvd/machine';
+import type { Random } from '../run/random.js';
+import { failedCall } from './mistake.js';
 
 /** The circumstances in which a machine is created. */
 export interface ProcessStart {
@@ -13,8 +15,8 @@ export interface ProcessStart {
 
 export interface Application<M extends Machine = Machine> {
   machine(start: ProcessStart): M;
-  /** If present, the cluster begins with this program, and has a rolling upgrade to machine(). */
-  previous?(start: ProcessStart): Machine<never>;
+  /** The cluster begins with the first of these programs, and has a rolling upgrade to each next one, and at last to machine(). */
+  readonly previous?: readonly ((start: ProcessStart) => Machine<never>)[];
   command(random: () => number): unknown;
   invariant?(machine: M): unknown;
   state?(machine: M): unknown;
@@ -25,4 +27,13 @@ export interface Application<M extends Machine = Machine> {
   readonly usesStorage?: boolean;
   /** If set, the run has a rolling upgrade, after which this version must take effect. */
   readonly upgradesTo?: number;
+}
+
+/** @throws Mistake */
+export function drawCommand(application: Application, random: Random): Uint8Array {
+  try {
+    return encodeValue(synchronous(application.command(random.next)));
+  } catch (cause) {
+    throw failedCall('command() failed', cause);
+  }
 }

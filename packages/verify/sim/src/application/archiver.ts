@@ -107,7 +107,9 @@ export class Archiver {
         if (index < skipped && reference.at(index).outcome.type === 'rejected')
           throw new Rejection('as before');
       },
-      upgrade: () => undefined,
+      migrations: Object.fromEntries(
+        reference.opened.migrations.all.map(({ version }) => [version, () => undefined]),
+      ),
       snapshot: () => [],
       restore: () => undefined,
     };

@@ -4,6 +4,7 @@ import { crc32 } from 'node:zlib';
 import {
   decodeValue,
   type Machine,
+  type MigrationTable,
   type RestoreContext,
   type StatePosition,
   synchronous,
@@ -17,11 +18,11 @@ import {
   applyTo,
   hashOf,
   inTransaction,
+  migrate,
   type Outcome,
   type Reference,
   showOutcome,
   timerOf,
-  upgrade,
 } from './reference.js';
 import { excerptOf, inRandomChunks, isEqualApartFromOrder, readAll } from './snapshot-bytes.js';
 
@@ -29,7 +30,7 @@ import { excerptOf, inRandomChunks, isEqualApartFromOrder, readAll } from './sna
 const SMALL_STATE_FIELDS = 40;
 const LARGE_STATE_EVERY = 16;
 
-const CHANGED_RULES =
+export const CHANGED_RULES =
   '\nThe new program must follow the previous rules for commands of the previous version. A change of the rules takes a new `version`.';
 
 export const REFERENCE_NAME = 'a replica that applied every command';
@@ -54,8 +55,8 @@ export class CheckedMachine {
   index: number;
   /** The version of its state. It is ahead of that of its last command after a migration. */
   version: number;
-  /** The previous program's state may have another shape, so only its results and hashes are compared. */
-  readonly isPrevious: boolean;
+  readonly migrations: MigrationTable;
+  readonly program: number;
   private readonly name: string;
   private who: string;
   /**
@@ -67,15 +68,25 @@ export class CheckedMachine {
 
   constructor(
     name: string,
-    { machine, index, firstVersion = 0, isPrevious = false }: OpenedMachine,
+    { machine, migrations, index, firstVersion = 0, program }: OpenedMachine,
     private readonly checks: Checks,
   ) {
     this.machine = machine;
     this.index = index;
     this.version = Math.max(firstVersion, checks.reference.versionAt(index));
-    this.isPrevious = isPrevious;
-    this.name = isPrevious ? `${name} (with the previous program)` : name;
+    this.migrations = migrations;
+    this.program = program;
+    this.name = this.isPrevious ? `${name} (with ${checks.pool.nameOf(program)})` : name;
     this.who = this.name;
+  }
+
+  private get isPrevious(): boolean {
+    return this.program < this.checks.pool.lastProgram;
+  }
+
+  /** The state of another program than the reference's may have another shape, so only its results and hashes are compared. */
+  private get hasOtherProgram(): boolean {
+    return this.isPrevious || this.checks.reference.at(this.index).program !== this.program;
   }
 
   /** Applies a command that the reference has applied. A machine with aroundApply() must be inside aroundApply(). */
@@ -87,7 +98,7 @@ export class CheckedMachine {
     if (!isDeepStrictEqual(outcome, expected))
       throw new Mistake(
         'result',
-        `the result of apply(${show(decodeValue(bytes))}) differs at index ${index}\n  ${this.who}: ${showOutcome(outcome)}\n  ${REFERENCE_NAME}: ${showOutcome(expected)}${this.isPrevious ? CHANGED_RULES : ''}`,
+        `the result of apply(${show(decodeValue(bytes))}) differs at index ${index}\n  ${this.who}: ${showOutcome(outcome)}\n  ${REFERENCE_NAME}: ${showOutcome(expected)}${this.hasOtherProgram ? CHANGED_RULES : ''}`,
       );
     if (!this.isInTransaction) this.checkAfterCommand();
     return outcome;
@@ -110,7 +121,7 @@ export class CheckedMachine {
 
   applyThrough(index: number): void {
     while (this.index < index) {
-      this.upgradeForNext();
+      this.migrateForNext();
       this.aroundApply(() => {
         this.apply(this.index + 1);
         return this.index;
@@ -120,23 +131,23 @@ export class CheckedMachine {
   }
 
   /** Migrates the state if the next command has a later version. */
-  upgradeForNext(): void {
+  migrateForNext(): void {
     const version = this.checks.reference.versionAt(this.index + 1);
-    if (version > this.version) this.upgrade({ index: this.index, version });
+    if (version > this.version) this.migrate({ index: this.index, version });
   }
 
-  upgrade(position: StatePosition): void {
-    upgrade(this.machine, { ...position, fromVersion: Math.max(1, this.version) }, this.who);
+  migrate(position: StatePosition): void {
+    migrate(this.migrations, this.version, position, this.who);
     this.version = position.version;
     if (position.index === 0) return;
-    this.who = `${this.who}, after upgrade() to version ${position.version}`;
+    this.who = `${this.who}, after the migration to version ${position.version}`;
     this.checkInvariant();
   }
 
   /** Calls snapshot() now, and returns the function that reads its chunks. */
   snapshot(position: StatePosition = { index: this.index, version: this.version }): () => Promise<Buffer> {
     const { index, who } = this;
-    const origin = `${this.origin} ${position.version} ${this.isPrevious}`;
+    const origin = `${this.origin} ${position.version} ${this.program}`;
     const hash = this.hashIfKnown(position);
     const fail = (cause: unknown): never => {
       throw failedCall(`snapshot() failed at index ${index} on ${who}`, cause);
@@ -196,7 +207,8 @@ export class CheckedMachine {
     if (index === 0 || this.version !== reference.versionAt(index)) return;
     // A machine that keeps its last index gets that of a rejected command from restore(), but not from apply().
     const isRejected = reference.at(index).outcome.type === 'rejected';
-    const difference = isRejected || this.isPrevious ? null : reference.differenceOf(this.machine, index);
+    const difference =
+      isRejected || this.hasOtherProgram ? null : reference.differenceOf(this.machine, index);
     if (difference === null) return this.checkHashAndTimer();
     const { path, actual, expected } = difference;
     throw new Mistake(
@@ -210,13 +222,13 @@ export class CheckedMachine {
     const expected = this.checks.reference.at(index);
     const hash = hashOf(machine, expected.context, who);
     // A deployment may add or remove hash() and nextTimer().
-    if (hash !== expected.hash && !(this.isPrevious && (hash === null || expected.hash === null)))
+    if (hash !== expected.hash && !(this.hasOtherProgram && (hash === null || expected.hash === null)))
       throw new Mistake(
         'hash',
         `hash() differs at index ${index} between ${who} and ${REFERENCE_NAME}, so the cluster would report a divergence`,
       );
     const timer = timerOf(machine, index, who);
-    if (!this.isPrevious && !isDeepStrictEqual(timer, expected.timer))
+    if (!this.hasOtherProgram && !isDeepStrictEqual(timer, expected.timer))
       throw new Mistake(
         'timer',
         `nextTimer() differs at index ${index}\n  ${who}: ${show(timer)}\n  ${REFERENCE_NAME}: ${show(expected.timer)}`,

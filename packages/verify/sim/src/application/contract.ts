@@ -47,6 +47,8 @@ interface Observation {
 
 export class ContractTest {
   private readonly checks: Checks;
+  /** The last program begins with the state after this command. */
+  private readonly firstIndex: number;
   private readonly lastIndex: number;
   private clause: keyof typeof CAUSES = 'determinism';
 
@@ -56,22 +58,24 @@ export class ContractTest {
     private lastReplicaId: number,
   ) {
     this.checks = { ...checks, snapshots: new Map() };
+    this.firstIndex = checks.reference.handover?.position.index ?? 0;
     this.lastIndex = checks.reference.commands.length;
   }
 
   /** Tries the given restores, and one at random. */
   async run(suspects: readonly Restore[]): Promise<Diagnosis | null> {
     const {
+      firstIndex,
       lastIndex,
       checks: { random },
     } = this;
-    if (lastIndex === 0) return null;
+    if (lastIndex === firstIndex) return null;
     // An early snapshot lacks most keys, even if no command ever deletes one.
-    const to = random.integer(1, random.pick([Math.min(3, lastIndex), lastIndex]));
+    const to = random.integer(firstIndex + 1, random.pick([Math.min(firstIndex + 3, lastIndex), lastIndex]));
     try {
       await this.testDeterminism();
       for (const restore of [...suspects, { from: lastIndex, to }])
-        if (restore.to > 0) await this.testSnapshot(restore);
+        if (restore.to > firstIndex) await this.testSnapshot(restore);
       await this.testRejections();
       return null;
     } catch (mistake) {
@@ -88,7 +92,7 @@ export class ContractTest {
     const replica = await this.replicaAt(lastIndex);
     await new CheckedMachine(
       REFERENCE_NAME,
-      { machine: checks.reference.machine, index: lastIndex },
+      { ...checks.reference.opened, index: lastIndex },
       checks,
     ).snapshot()();
     await replica.snapshot()();
@@ -121,14 +125,16 @@ export class ContractTest {
   }
 
   private async testRejections(): Promise<void> {
-    const rejected = this.checks.reference.commands.filter(({ outcome }) => outcome.type === 'rejected');
+    const rejected = this.checks.reference.commands
+      .slice(this.firstIndex)
+      .filter(({ outcome }) => outcome.type === 'rejected');
     if (rejected.length === 0) return;
     this.clause = 'rejection';
     const replica = await this.replicaAt(0);
     for (const { bytes, context } of rejected) {
       const { index } = context;
       replica.applyThrough(index - 1);
-      replica.upgradeForNext();
+      replica.migrateForNext();
       const before = await this.observe(replica, index - 1);
       replica.applyThrough(index);
       const change = this.changeOf(replica, before, await this.observe(replica, index - 1));
@@ -182,10 +188,11 @@ export class ContractTest {
   }
 
   private async replicaAt(index: number): Promise<CheckedMachine> {
+    const { pool, reference } = this.checks;
     this.lastReplicaId += 1;
     const replica = new CheckedMachine(
       `replica ${this.lastReplicaId}`,
-      await this.checks.pool.openEmpty(),
+      await pool.openAt(reference.opened.program, reference.handover),
       this.checks,
     );
     replica.applyThrough(index);

@@ -5,11 +5,11 @@
 import {
   type ApplyContext,
   type Machine,
+  type Migrations,
   Rejection,
   type RestoreContext,
   type SnapshotChunks,
   type StatePosition,
-  type UpgradeContext,
   type Timer,
 } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol';
@@ -52,7 +52,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
   readonly oldestVersion: number;
   readonly durableIndex?: () => number;
   readonly aroundApply?: (run: () => number) => void;
-  readonly upgrade?: (position: UpgradeContext) => void;
+  readonly migrations: Migrations;
   readonly hash?: (position: StatePosition) => string | undefined;
   readonly nextTimer?: () => Timer<NumberedCommand> | undefined;
   private wasAskedForIndex = false;
@@ -71,8 +71,8 @@ export class HostedMachine implements Machine<NumberedCommand> {
         return index;
       };
     if (machine.aroundApply !== undefined) this.aroundApply = (run) => this.inTransaction(run);
-    if (typeof machine.upgrade === 'function')
-      this.upgrade = (position) => process.guard(() => this.migrate(position));
+    const migrate = (position: StatePosition): void => process.guard(() => this.migrate(position));
+    this.migrations = Object.fromEntries(checked.migrations.all.map(({ version }) => [version, migrate]));
     if (typeof machine.hash === 'function' && process.hasHash)
       this.hash = (position) => {
         if (process.isHashFailing()) throw new Error('the database is busy');
@@ -116,17 +116,24 @@ export class HostedMachine implements Machine<NumberedCommand> {
     if (failure instanceof KvdError) throw failure;
   }
 
-  private migrate(position: UpgradeContext): void {
+  private migrate(position: StatePosition): void {
     const { storage, name } = this.process;
-    if (Number(storage.get(MIGRATED) ?? 0) >= position.version)
-      throw safety('upgrade', `${name} migrates one state to version ${position.version} twice`);
-    if (position.fromVersion !== Math.max(1, this.checked.version))
+    const { version } = position;
+    if (Number(storage.get(MIGRATED) ?? 0) >= version)
+      throw safety('migration', `${name} migrates one state to version ${version} twice`);
+    this.checkShape(version - 1, `migration ${version}`);
+    storage.set(MIGRATED, version);
+    this.checked.migrate(position);
+  }
+
+  /** @throws Violation unless the state has the shape of this version */
+  checkShape(version: number, user: string): void {
+    const { migrations, version: own } = this.checked;
+    if (version < 1 || migrations.between(Math.min(own, version), Math.max(own, version)).length > 0)
       throw safety(
-        'upgrade',
-        `${name} migrates a state of version ${this.checked.version} from ${position.fromVersion}`,
+        'migration',
+        `${this.process.name} gives a state of version ${own} to ${user}, which expects version ${version}`,
       );
-    storage.set(MIGRATED, position.version);
-    this.checked.upgrade(position);
   }
 
   private call<T>(method: () => T): T | undefined {
@@ -150,11 +157,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
     let outcome = { type: 'returned', value: undefined } as Outcome;
     process.guard(() => {
       this.checkIsNext(context.index);
-      if (this.upgrade !== undefined && context.version > Math.max(1, this.checked.version))
-        throw safety(
-          'upgrade',
-          `${process.name} got a command of version ${context.version} without upgrade()`,
-        );
+      this.checkShape(context.version, 'a command');
       process.commands.onApply(process.name, command, context);
       outcome = this.checked.apply(context.index);
     });
@@ -180,7 +183,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
   snapshot(position: StatePosition): SnapshotChunks {
     // The log does without this one, as it does if the machine needs the migrated shape. Here no half migration can survive.
     const isUnmigrated =
-      this.upgrade !== undefined && this.checked.version === 0 && position.version < this.version;
+      this.checked.migrations.all.length > 0 && this.checked.version === 0 && position.version < this.version;
     if (
       isUnmigrated &&
       this.durableIndex !== undefined &&

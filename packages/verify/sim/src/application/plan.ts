@@ -15,7 +15,8 @@ import type { Fault, Plan, PlanShape } from '../plan/plan.js';
 import { Random } from '../run/random.js';
 import type { Application } from './application.js';
 
-const FAULTS_END_MS = 6_000;
+/** A run with several deployments has this long for each. */
+export const FAULTS_END_MS = 6_000;
 /** A run ends as soon as the cluster has recovered, so a generous limit costs nothing. */
 const RECOVERY_MS_MAX = 90_000;
 /** No run has this many bytes of commands. */
@@ -34,7 +35,7 @@ const DISK_DAMAGE: readonly Fault['kind'][] = [
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 1, 2, 4, 5];
 
 export interface ApplicationPlan extends Plan {
-  /** When each initial member gets the new program. Empty without a rolling upgrade. */
+  /** When each initial member gets the program of the first deployment. Empty without a rolling upgrade. */
   readonly newProgramMs: readonly number[];
   /** How likely a replica is suspended after it has submitted commands. */
   readonly suspendProbability: number;
@@ -63,10 +64,12 @@ export interface HashOutage {
 
 export function applicationPlan(
   seed: number,
-  { usesStorage = false, upgradesTo }: Application,
+  { usesStorage = false, upgradesTo, previous = [] }: Application,
 ): ApplicationPlan {
   const random = new Random(seed, 'plan');
-  const hasRemovedMember = upgradesTo !== undefined && seed % 5 === 0;
+  const deployments = Math.max(1, previous.length);
+  const faultsEndMs = deployments * FAULTS_END_MS;
+  const hasRemovedMember = upgradesTo !== undefined && deployments === 1 && seed % 5 === 0;
   const hasContestedState = upgradesTo === undefined && seed % 10 === 9;
   const hasWrongOutcome = upgradesTo === undefined && seed % 10 === 5;
   const isInReplay = hasWrongOutcome && !usesStorage && seed % 40 === 15;
@@ -84,8 +87,8 @@ export function applicationPlan(
     alpha: random.pick([2, 2, 4, 8]),
     promiseEntries: random.pick([1024, 1024, 1, 3]),
     snapshotSlots: random.pick(upgradesTo === undefined ? [2, 4, 8, 8, 16, 10_000] : [4, 10_000]),
-    faultsEndMs: FAULTS_END_MS,
-    endMs: FAULTS_END_MS + RECOVERY_MS_MAX,
+    faultsEndMs,
+    endMs: faultsEndMs + RECOVERY_MS_MAX,
     clients: [],
     ...(seed % 4 === 0 && { failoverClockStepMs: 60_000 }),
   };
@@ -104,7 +107,7 @@ export function applicationPlan(
   const newProgramMs = upgradesTo === undefined ? [] : faultRandom.ids.map(() => random.between(1500, 3000));
   const restarts = newProgramMs.map((atMs, i): Fault => ({ kind: 'stop', replica: i + 1, downMs: 1, atMs }));
   // An empty replica must not replay the commands of the old version, which a long log still has.
-  if (upgradesTo !== undefined) restarts.push(wipe(faultRandom.initialMember(), 1, FAULTS_END_MS - 1));
+  if (upgradesTo !== undefined) restarts.push(wipe(faultRandom.initialMember(), 1, faultsEndMs - 1));
   // If a disk takes back a synced snapshot, these applications rightly refuse to start, and need an operator.
   const needsSyncedFiles = usesStorage || upgradesTo !== undefined;
   const faults = plan.faults.filter(

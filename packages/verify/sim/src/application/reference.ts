@@ -1,6 +1,6 @@
 /**
- * The oracle of a run: one more machine of the application, which applies each command once, and is never restored.
- * Every replica must behave like it. It records the commands, with the outcome and the state after each.
+ * The oracle of a run: one more machine of the application, which applies each command once. It is restored only where a deployment
+ * begins, to continue with the new program. Every replica must behave like it. It records the commands, with the outcome and the state after each.
  */
 import { isDeepStrictEqual } from 'node:util';
 import {
@@ -10,14 +10,15 @@ import {
   encodeTimer,
   encodeValue,
   type Machine,
+  type MigrationTable,
   Rejection,
   runInTransaction,
   type StatePosition,
-  type UpgradeContext,
   synchronous,
 } from '@kvd/machine';
 import type { Application } from './application.js';
 import { differingPaths, type Fields, flatten, publicFieldsOf, show } from './fields.js';
+import type { Handover, MachinePool, OpenedMachine } from './machine-pool.js';
 import { failedCall, Mistake } from './mistake.js';
 
 /** A timer after the year 10000 stands for never. */
@@ -35,6 +36,8 @@ export interface ExpectedTimer {
 export interface AppliedCommand {
   readonly bytes: Uint8Array;
   readonly context: ApplyContext;
+  /** The program that has given the following results. */
+  readonly program: number;
   readonly outcome: Outcome;
   readonly fields: Fields;
   /** The results of hash() and nextTimer() after the command. */
@@ -99,17 +102,19 @@ export function timerOf(machine: Machine, index: number, who: string): ExpectedT
   }
 }
 
-/** @throws Mistake */
-export function upgrade(
-  machine: Machine,
-  { index, version, fromVersion }: UpgradeContext,
+/** Takes a state from version `from` to that of the position. @throws Mistake */
+export function migrate(
+  table: MigrationTable,
+  from: number,
+  { index, version: to }: StatePosition,
   who: string,
 ): void {
-  try {
-    if (version > 1 && typeof machine.upgrade === 'function')
-      synchronous(machine.upgrade({ index, version, fromVersion }));
-  } catch (cause) {
-    throw failedCall(`upgrade() to version ${version} failed at index ${index} on ${who}`, cause);
+  for (const { version, run } of table.between(from, to)) {
+    try {
+      synchronous(run({ index, version }));
+    } catch (cause) {
+      throw failedCall(`migrations[${version}] failed at index ${index} on ${who}`, cause);
+    }
   }
 }
 
@@ -122,13 +127,38 @@ export class Reference {
   /** True if a command has thrown, and may have left the machine half changed. */
   hasFailed = false;
 
-  constructor(
+  private constructor(
     private readonly application: Application,
-    readonly machine: Machine,
-    /** The version of the machine's state, if that was restored from the previous program's. */
-    private readonly firstVersion: number,
+    private readonly pool: MachinePool,
+    /** Of the program that is being deployed. */
+    public opened: OpenedMachine,
+    /** The state with which that machine has begun. Null without a previous program. */
+    public handover: Handover | null,
   ) {
-    this.fields = this.fieldsOf(machine, firstVersion);
+    this.fields = this.fieldsOf(opened.machine, handover?.position.version ?? 0);
+  }
+
+  /** @throws Mistake */
+  static async open(application: Application, pool: MachinePool): Promise<Reference> {
+    if (pool.lastProgram === 0) return new Reference(application, pool, await pool.openAt(0, null), null);
+    const { older, newer, ...handover } = await pool.openPair(1);
+    await pool.dispose(older.machine);
+    return new Reference(application, pool, newer, handover);
+  }
+
+  get machine(): Machine {
+    return this.opened.machine;
+  }
+
+  /** Continues with the next program. @throws Mistake */
+  async deployNext(): Promise<void> {
+    const { pool, opened: older } = this;
+    const index = this.commands.length;
+    this.handover = await pool.snapshot(older, { index, version: this.versionAt(index) });
+    this.opened = await pool.openAt(older.program + 1, this.handover);
+    this.fields = this.fieldsOf(this.machine, this.versionAt(index));
+    this.changedPaths.clear();
+    await pool.dispose(older.machine);
   }
 
   at(index: number): AppliedCommand {
@@ -153,8 +183,13 @@ export class Reference {
     const { index, version } = context;
     const earlierTimer = this.timer;
     this.hasFailed = true;
-    const fromVersion = Math.max(1, this.firstVersion, this.versionAt(index - 1));
-    if (version > fromVersion) upgrade(this.machine, { index: index - 1, version, fromVersion }, who);
+    const { migrations, program, firstVersion = 1 } = this.opened;
+    migrate(
+      migrations,
+      Math.max(firstVersion, this.versionAt(index - 1)),
+      { index: index - 1, version },
+      who,
+    );
     let outcome = returned(undefined);
     inTransaction(this.machine, who, () => {
       outcome = applyTo(this.machine, bytes, context, who);
@@ -171,7 +206,15 @@ export class Reference {
         'timer',
         `apply(${show(timer.command)}) at index ${index} on ${who} does not clear its timer, which nextTimer() still returns`,
       );
-    this.commands.push({ bytes, context, outcome, fields, hash: hashOf(this.machine, context, who), timer });
+    this.commands.push({
+      bytes,
+      context,
+      program,
+      outcome,
+      fields,
+      hash: hashOf(this.machine, context, who),
+      timer,
+    });
     this.hasFailed = false;
   }
 
@@ -205,7 +248,10 @@ export class Reference {
 
   /** False for the states before the upgrade from a previous program, whose shape state() and invariant() need not know. */
   isExaminable(version: number): boolean {
-    return this.application.previous === undefined || version >= (this.machine.version ?? 1);
+    const { lastProgram } = this.pool;
+    return (
+      lastProgram === 0 || (this.opened.program === lastProgram && version >= (this.machine.version ?? 1))
+    );
   }
 
   fieldsOf(machine: Machine, version: number): Fields {

@@ -8,6 +8,7 @@ import type { Checks } from './checked-machine.js';
 import { ContractTest } from './contract.js';
 import { MachinePool } from './machine-pool.js';
 import { Mistake } from './mistake.js';
+import { testOldRules } from './old-rules.js';
 import { applicationPlan } from './plan.js';
 import { Reference } from './reference.js';
 
@@ -23,7 +24,7 @@ export interface ApplicationOutcome {
   readonly trace: readonly string[];
 }
 
-/** @throws Mistake if the application's machines cannot be created or disposed of */
+/** @throws Mistake if the application's machines cannot be created or disposed of, or a program changes the rules of the previous one */
 export async function runApplication(
   given: Application,
   seed: number,
@@ -31,9 +32,10 @@ export async function runApplication(
 ): Promise<ApplicationOutcome> {
   const pool = new MachinePool(given);
   try {
-    const { machine, firstVersion = 0 } = await pool.openEmpty();
-    const application = given.previous === undefined ? given : { ...given, upgradesTo: machine.version ?? 1 };
-    const reference = new Reference(application, machine, firstVersion);
+    const last = pool.lastProgram > 0 ? await pool.openAt(pool.lastProgram, null) : null;
+    const application = last === null ? given : { ...given, upgradesTo: last.machine.version ?? 1 };
+    await testOldRules(application, pool, new Random(seed, 'old rules'));
+    const reference = await Reference.open(application, pool);
     const checks: Checks = {
       application,
       pool,

@@ -1,15 +1,14 @@
 /** The application's callers. They submit commands and read at any replica, and retry the commands that have an id. */
-import { decodeValue, encodeValue, synchronous } from '@kvd/machine';
+import { decodeValue, type ReadContext } from '@kvd/machine';
 import { type ErrorCode, KvdError } from '@kvd/protocol';
 import { safety } from '../checkers/violation.js';
 import { Random } from '../run/random.js';
+import { drawCommand } from './application.js';
 import type { ApplicationContext, ApplicationHost } from './application-host.js';
 import type { TrackedCommand } from './command-checker.js';
-import { failedCall } from './mistake.js';
 import { type Outcome, returned } from './reference.js';
 
 const BURSTS = 18;
-const FIRST_BURST_MS = 500;
 const TIMEOUTS_MS = [100, 1000, 3000, 3000];
 const RETRIES_MAX = 2;
 const SUSPEND_MS_MAX = 2_500;
@@ -27,10 +26,10 @@ export class Workload {
     this.commandRandom = new Random(world.plan.seed, 'commands');
   }
 
-  start(): void {
-    const { clock, plan } = this.world;
+  /** Submits commands at random times within this period. */
+  start(fromMs: number, untilMs: number): void {
     for (let i = 0; i < BURSTS; i++)
-      clock.at(this.random.between(FIRST_BURST_MS, plan.faultsEndMs), () =>
+      this.world.clock.at(this.random.between(fromMs, untilMs), () =>
         this.atAnyReplica((host) => this.burst(host)),
       );
   }
@@ -132,9 +131,13 @@ export class Workload {
     const { observedIndex } = commands;
     const { replica, machine } = host;
     if (machine === null) return;
+    const reader = ({ version }: ReadContext): number => {
+      this.world.guard(() => machine.checkShape(version, 'a read'));
+      return machine.index;
+    };
     this.waitFor(
       host,
-      replica?.read(() => machine.index, { timeoutMs: this.random.pick(TIMEOUTS_MS) }),
+      replica?.read(reader, { timeoutMs: this.random.pick(TIMEOUTS_MS) }),
       (index) => {
         commands.onRead(host.name, index, observedIndex);
         done?.();
@@ -177,10 +180,6 @@ export class Workload {
 
   private newCommand(): TrackedCommand {
     const { checks, commands } = this.world;
-    try {
-      return commands.track(encodeValue(synchronous(checks.application.command(this.commandRandom.next))));
-    } catch (cause) {
-      throw failedCall('command() failed', cause);
-    }
+    return commands.track(drawCommand(checks.application, this.commandRandom));
   }
 }
