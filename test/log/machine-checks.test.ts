@@ -208,7 +208,7 @@ for (const [kind, empty] of Object.entries({
 }))
   test(`a new member ${kind} starts from the cluster's initial state`, async (t) => {
     const { open, openThree, dataOf } = await logCluster(t, 3);
-    const [first, second, third] = await openThree(() =>
+    const [first, , third] = await openThree(() =>
       Object.assign(empty(), { state: { total: 1000, index: 0 } }),
     );
     await first.submit(1, PATIENT);
@@ -217,19 +217,9 @@ for (const [kind, empty] of Object.entries({
     const machine = empty();
     const replaced = await open(machine, 3);
     t.equal(await replaced.read(() => machine.state.total, PATIENT), 1001);
-    t.match(machine, { restores: 1, applied: [{ index: 1 }] }, 'it replays the log');
-
-    t.comment('without that snapshot, it gets a later one');
-    await Promise.all([
-      second.read(() => undefined, PATIENT),
-      until(async () => (await replaced.status()).role === 'follower'),
-    ]);
-    for (const id of [1, 2]) rmSync(path.join(dataOf(id), 'kvd-log/snapshots/initial-snapshot'));
-    await replaced.close();
-    rmSync(dataOf(3), { recursive: true });
-    const later = empty();
-    t.equal(await (await open(later, 3)).read(() => later.state.total, PATIENT), 1001);
-    t.strictSame(later.applied, []);
+    t.match(machine, { restores: 1, applied: { length: 0 } });
+    const entries = await Array.fromAsync(replaced.entries({ from: 1, follow: false }));
+    t.match(entries, [{ index: 1, command: 1, rejected: false }], 'it has the whole log');
   });
 
 test('a leader whose snapshot() has blocked for long hands over before the next', async (t) => {

@@ -98,17 +98,6 @@ test('storage whose initial snapshot is damaged is not migrated again', async (t
   t.equal((await runApplication(upgrading(HOLDING_STORED), 4294967398)).violation, null);
 });
 
-test('a wrong initial state and the new member that has fetched it do not outvote the right one', async (t) => {
-  const overrides = inReplica((replica) =>
-    alterTrustEvents(replica, (event) => (event.type === 'copy-begun' ? null : event)),
-  );
-  for (const seed of [4294967920, 4294967941]) {
-    t.equal((await runApplication(HOLDING_STORED, seed)).violation, null);
-    const { violation } = await runApplication(HOLDING_STORED, seed, { overrides });
-    t.equal(violation?.rule, 'S12', 'the seed still has that case');
-  }
-});
-
 test('storage is not migrated again if the program changes before the first version takes effect', async (t) => {
   t.equal((await runApplication(upgrading(HOLDING_STORED), 4294968482)).violation, null);
 });
@@ -274,11 +263,7 @@ finds(
 finds(
   "a wiped replica installs a removed member's snapshot",
   /oldestVersion/,
-  inState(({ guard, initial }) => {
-    wrap(guard, 'mayInstall', () => () => true);
-    // Otherwise the replica waits for an initial snapshot until there is a leader, and hardly ever asks the removed member.
-    overrideProperty(initial, 'isUnavailable', () => true);
-  }),
+  inState(({ guard }) => wrap(guard, 'mayInstall', () => () => true)),
   upgrading(IN_MEMORY),
 );
 // The second application may first be noticed as a command out of order.
@@ -464,6 +449,14 @@ finds(
   inState(({ agreedHash }) => wrap(agreedHash, 'contradictionOf', () => () => null)),
   HOLDING,
   { first: 35, step: 40 },
+);
+
+finds(
+  'every founder continues from its own initial state',
+  /^S12: .* another initial state/,
+  inState(({ initial }) => wrap(initial, 'onFounders', () => () => true)),
+  IN_MEMORY,
+  { first: 11, step: 20 },
 );
 
 // History and its repair (WAL.md). Every tenth seed has bit rot, and in another tenth only one replica retains its commands.

@@ -40,8 +40,6 @@ export const LOG_CAPABILITIES = {
   'client-sessions': 13,
   /** A snapshot of `kvd/log` records through which index a replay with `skip` has rewritten the history. */
   'rewritten-indexes': 13,
-  /** A replica of `kvd/log` sends its snapshot of index 0 to a new member. */
-  'initial-snapshot-transfer': 13,
   /** The log of `kvd/log` says whether a version began with a migration, so that no replay leaves that out. */
   'recorded-migrations': 13,
 
@@ -50,6 +48,8 @@ export const LOG_CAPABILITIES = {
   'requested-comparisons': 14,
   /** The log of `kvd/log` lists the migrations with which a version began, so that a replay runs the same ones. */
   'listed-migrations': 14,
+  /** The founders of a cluster of `kvd/log` compare their initial states, and choose one. */
+  'one-initial-state': 14,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

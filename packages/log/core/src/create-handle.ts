@@ -160,7 +160,6 @@ function stateOf({ stateManager, freshness }: HandleDependencies): LogState {
     hasCompared: (slot) => stateManager.divergence.hasCompared(slot),
     onContested: (index) => stateManager.divergence.onServiceContested(index),
     onDiverged: (index, isSplit) => stateManager.divergence.onServiceDiverged(index, isSplit),
-    markAsCopy: () => stateManager.trust.dispatch({ type: 'copy-begun' }),
     get isReceivingSnapshot() {
       return stateManager.snapshots.copying !== null;
     },

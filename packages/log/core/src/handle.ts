@@ -108,8 +108,6 @@ export interface LogTrust {
   readonly mayShareLog: boolean;
   /** True if the state comes from a peer's snapshot, and no majority has agreed on it since. */
   readonly isCopy: boolean;
-  /** The last `StateMachine.index` at which a majority has agreed with this replica, or 0 if this process never saw that. */
-  readonly agreedIndex: number;
 }
 
 /** Whether this replica has a state to read, and how far that lags. */
@@ -216,11 +214,6 @@ export interface LogState {
   onContested(index: number | null): void;
   /** The same, once the majority has overruled this replica, or if there can be no majority (`isSplit`). */
   onDiverged(index: number, isSplit: boolean): void;
-  /**
-   * For a service that takes a state from a peer by itself: makes this one a copy until a majority agrees on it.
-   * @throws if the disk fails. The peer's state must then not be used.
-   */
-  markAsCopy(): void;
   /** True while a peer's snapshot is arriving. */
   readonly isReceivingSnapshot: boolean;
   /** True if the state includes every write that was acknowledged more than `maxStalenessMs` ago. */

@@ -11,8 +11,8 @@ export class LeaderTerm {
   /** A number that is different for each leadership, or 0 if this replica is no such leader now. */
   get current(): number {
     const { leadership, trust } = this.log;
-    const { version, isRestoring, awaitsMigration } = this.state;
-    const isUsable = version > 0 && !isRestoring && !awaitsMigration;
+    const { isFounded, isRestoring, awaitsMigration } = this.state;
+    const isUsable = isFounded && !isRestoring && !awaitsMigration;
     return isUsable && trust.mayServe ? leadership.term : 0;
   }
 }

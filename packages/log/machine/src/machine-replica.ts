@@ -245,10 +245,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
             : Number.POSITIVE_INFINITY,
           this.ports.retainFrom?.() ?? Number.POSITIVE_INFINITY,
         ),
-      mayFetchSnapshot: () =>
-        this.state?.guard.awaitsReadIndex !== true &&
-        !this.mayHoldOnlyCopy &&
-        !(this.mode.type === 'running' && this.mode.initialTransfer.isActive),
+      mayFetchSnapshot: () => this.state?.guard.awaitsReadIndex !== true && !this.mayHoldOnlyCopy,
       onSnapshotWanted: () => {
         if (this.state !== null) this.state.schedule.isWanted = true;
       },

@@ -19,7 +19,7 @@ import { isCaughtUp, proposeHere, sendRequest } from './requests.js';
 import { SnapshotHandOver } from './snapshots/snapshot-hand-over.js';
 import { FileScrubber } from './files/file-scrubber.js';
 import { IndexRepairer } from './command-index/index-repairer.js';
-import { InitialSnapshotTransfer } from './snapshots/initial-snapshot-transfer.js';
+import { Founding } from './founding.js';
 import type { MachineState } from './state/machine-state.js';
 import { OutcomeAgreement } from './outcomes/outcome-agreement.js';
 import { TimerScheduler } from './timer-scheduler.js';
@@ -60,7 +60,7 @@ export class MachineService implements MachineMode {
   readonly leaderTerm: LeaderTerm;
   readonly agreement: OutcomeAgreement;
   readonly archive: ArchiveRecords;
-  readonly initialTransfer: InitialSnapshotTransfer;
+  readonly founding: Founding;
   private readonly scrubber: FileScrubber;
   private readonly indexRepairer: IndexRepairer;
   private readonly versions: VersionManager;
@@ -101,14 +101,17 @@ export class MachineService implements MachineMode {
     this.versions = new VersionManager(log, state);
     this.divergenceReports = new DivergenceReports(log);
     this.handOver = new SnapshotHandOver(log, state);
-    this.initialTransfer = new InitialSnapshotTransfer(log, state);
+    this.founding = new Founding(log, state);
     this.timers = state.driver.hasTimers
       ? new TimerScheduler({ log, state, ports, clock, leaderTerm })
       : null;
   }
 
   get holdsCommands(): boolean {
-    return this.versions.holdsCommands;
+    return (
+      this.versions.holdsCommands ||
+      (this.deps.state.metadata.head.index === 0 && this.founding.holdsCommands)
+    );
   }
 
   /** Readers of entries are left out, because they wait for as long as the log is open. */
@@ -190,7 +193,7 @@ export class MachineService implements MachineMode {
     this.archive.tick();
     this.proposeIdRetention();
     this.requestReadIndex();
-    this.initialTransfer.tick();
+    this.founding.tick();
     this.handOver.tick();
     const { divergence } = this.deps.log.trust;
     if (this.divergenceReports.tick(divergence !== null) && divergence !== null)
@@ -254,7 +257,6 @@ export class MachineService implements MachineMode {
   close(reason: string, cause: Error | undefined): void {
     this.isClosed = true;
     this.agreement.close();
-    this.initialTransfer.close();
     for (const { calls } of [this.submitter, this.reader, this.finder, this.entries])
       for (const call of calls) call.giveUp('KVD_CLOSED', reason, cause);
     this.clients.close(reason);
@@ -265,8 +267,15 @@ export class MachineService implements MachineMode {
 
   onPeerMessage(from: Identity, message: Message): void {
     if (message.type === 'version-report') this.versions.onReport(from, message);
-    else if (message.type === 'initial-snapshot-query') this.initialTransfer.onQuery(from.replicaId, message);
-    else if (message.type === 'initial-snapshot-block') this.initialTransfer.onBlock(from.replicaId, message);
+    else if (message.type === 'founding-query') this.founding.onQuery(from.replicaId);
+    else if (message.type === 'founding-reply') this.founding.onReply(from.replicaId, message);
+    else if (message.type === 'initial-snapshot-query')
+      this.deps.log.peers.send<Message>(from.replicaId, {
+        type: 'initial-snapshot-block',
+        offset: message.offset,
+        block: new Uint8Array(0),
+        isAgreed: false,
+      });
     else if (message.type === 'outcome-query') this.finder.onQuery(from.replicaId, message);
     else if (message.type === 'outcome-reply') this.finder.onReply(from.replicaId, message);
     else if (message.type === 'result-query') this.clients.onQuery(from.replicaId, message);

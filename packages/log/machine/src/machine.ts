@@ -47,8 +47,8 @@ export interface Timer<Command = unknown> {
 export type SnapshotChunks = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 
 /**
- * An application's state machine. Its initial state, at index 0, must be the same on all initial members: import existing data
- * through commands. A later member is restored from their snapshot of it. It must be in that state when a directory is first opened. Later starts restore it from a snapshot, unless
+ * An application's state machine. It must be in its initial state, that of index 0, when a directory is first opened. A cluster has one
+ * initial state, which most of its initial members have, and every other replica is restored from a peer. Later starts restore it from a snapshot, unless
  * it has `durableIndex()`. One machine serves one open log.
  */
 export interface Machine<Command = unknown, Result = unknown> {

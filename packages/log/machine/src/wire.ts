@@ -11,6 +11,7 @@ import {
   identifier,
   isMutateRequest,
   list,
+  MEMBERS_MAX,
   membersReportCodec,
   membersRequestCodec,
   type MsgpackWriter,
@@ -95,6 +96,8 @@ const ENTRIES = {
     9,
     { version, preparedSlot: uint('slot'), migrations: list('migrations', MIGRATIONS_MAX, version) },
   ],
+  /** The founders whose initial state is the cluster's (founding.ts). Requires the capability `one-initial-state`. */
+  'initial-state': [12, { founders: list('founders', MEMBERS_MAX, uint('replica id')) }],
   /** The sessions of remote clients (client-sessions.ts). They require the capability `client-sessions`. */
   'open-client': [16, { key: sessionFields.key, owner: ownerCodec }],
   'client-group': [
@@ -202,13 +205,16 @@ const MESSAGES = {
     81,
     { ...sessionFields, sequence: uint('sequence'), outcome: bin('outcome', OUTCOME_BYTES_MAX) },
   ],
-  /** Asks for a block of the snapshot of index 0 (initial-snapshot-transfer.ts). Requires the capability `initial-snapshot-transfer`. */
+  /** Only a new member of release 0.11.0 asks this. It gets an empty block, and then fetches a regular snapshot. */
   'initial-snapshot-query': [90, { offset: uint('offset') }],
-  /** The block is empty if the sender has none. `isAgreed`: a majority has agreed with a state that the sender has built from it. */
   'initial-snapshot-block': [
     91,
     { offset: uint('offset'), block: bin('block', SNAPSHOT_BLOCK_BYTES_MAX), isAgreed: bool('is agreed') },
   ],
+  /** The leader asks about the initial state (founding.ts). Both require the capability `one-initial-state`. */
+  'founding-query': [92, {}],
+  /** Either the sender has the cluster's state, or `checksum` is that of its own. */
+  'founding-reply': [93, { hasState: bool('has state'), checksum: uint('checksum') }],
 } as const;
 
 export type Request = OneOf<typeof REQUESTS>;

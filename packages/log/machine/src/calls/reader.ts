@@ -83,8 +83,10 @@ export class Reader {
   }
 
   private get mayRead(): boolean {
-    const { isRestoring, awaitsMigration, machineVersion } = this.state;
-    return !isRestoring && !awaitsMigration && machineVersion !== null && this.log.trust.mayServe;
+    const { isFounded, isRestoring, awaitsMigration, machineVersion } = this.state;
+    return (
+      isFounded && !isRestoring && !awaitsMigration && machineVersion !== null && this.log.trust.mayServe
+    );
   }
 
   private request(round: Round): void {

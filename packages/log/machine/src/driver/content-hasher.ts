@@ -15,7 +15,6 @@ export class ContentHasher {
 
   /** The machine must be at `head`. */
   hash({ index, version, preparedVersion }: Head, isLatestSlot: boolean): ContentHash {
-    if (version === 0) return { type: 'none' };
     // In an earlier process, a later slot may have migrated a machine with its own storage.
     if (preparedVersion > version && !isLatestSlot) return { type: 'unavailable' };
     try {

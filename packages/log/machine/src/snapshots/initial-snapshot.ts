@@ -5,21 +5,20 @@
  *   the last time in its variables, and a replay on top of that would apply every command twice.
  * - A machine with storage of its own is restored from it if its index is in doubt. If the file is damaged then, that machine
  *   waits for a peer's snapshot.
- * - Only an initial member captures it. Any other replica gets it from a peer (initial-snapshot-transfer.ts), because its
- *   own machine may begin with another state.
+ * - Only an initial member captures it, and continues only if its state becomes the cluster's (founding.ts). Any other replica
+ *   needs a peer's regular snapshot.
  *
  * The file has the format of a snapshot, and only the version of its head is used. The log is not truncated for it.
  */
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { isDamage } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
-import type { DraftFile } from '../ports.js';
-import { writeFile } from '../files/whole-files.js';
+import { withFile, writeFile } from '../files/whole-files.js';
 import { iterateUntilAborted } from '../until-aborted.js';
 import { inBlocks, MachineError } from '../driver/machine-driver.js';
 import { FIRST_VERSION } from '../driver/migrations.js';
 import { EMPTY_HEAD, Metadata } from '../state/metadata.js';
-import { captureMetadata, encodeSnapshot, readMetadata } from './snapshot-file.js';
+import { captureMetadata, checksumOfSnapshot, encodeSnapshot, readMetadata } from './snapshot-file.js';
 import type { SnapshotLoader } from './snapshot-loader.js';
 import { release, type SnapshotWriter } from './snapshot-writer.js';
 import type { StateParts } from '../state/state-parts.js';
@@ -33,13 +32,16 @@ const SHARES_INITIAL_STATE = 'shares-initial-state';
 export class InitialSnapshot {
   /** True until the machine's chunks have been read. Its next snapshot may reuse their source, such as a file. */
   isWriting = false;
-  /** True once it is clear that no peer has the file, so that only a regular snapshot can help. */
-  isUnavailable = false;
+  /** Those that the entry `initial-state` names, if this state has been built from the log's beginning. */
+  founders: readonly number[] | null = null;
   /** True if the file is damaged, and without it, the log could rebuild a machine whose storage is in its initial state. */
   isOnlyDamage = false;
   /** True while the machine is in its own initial state, of which there is no snapshot. */
   private isWanted = false;
   private sharesInitialState = false;
+  /** True while the replica has stopped before the entry `initial-state`. */
+  private isExcluded = false;
+  private knownChecksum: number | 'reading' | null = null;
 
   constructor(
     private readonly parts: StateParts,
@@ -81,23 +83,38 @@ export class InitialSnapshot {
 
   /** True while this replica must apply nothing, because it lacks the cluster's initial state. */
   get isAwaited(): boolean {
-    if (!this.isWanted || !this.sharesInitialState) return false;
+    if (!this.isWanted || !this.sharesInitialState) return this.isExcluded;
     const { driver, guard, appliedThrough, version } = this.parts;
     return driver.index === 0 && version === 0 && appliedThrough > 0 && !guard.isInitialMember;
   }
 
-  /** True if the file is about to exist. */
-  get isExpected(): boolean {
-    return this.isWriting || (this.isWanted && this.parts.version === 0 && this.parts.guard.isInitialMember);
+  /** Returns true if the machine has the state of these founders. One with a command has had it. */
+  onFounders(founders: readonly number[]): boolean {
+    const { driver, guard, ports } = this.parts;
+    const isFounder = guard.isInitialMember && founders.includes(ports.log.recovered.identity.replicaId);
+    this.founders = founders;
+    this.isExcluded = driver.index === 0 && !isFounder;
+    return !this.isExcluded;
   }
 
-  /** Stores and restores a peer's file, which has been verified. @throws MachineError, StoreError */
-  install(draft: DraftFile): Promise<void> {
-    return this.parts.queue.run(async () => {
-      if (!this.isAwaited) return;
-      await draft.commit(INITIAL_SNAPSHOT);
-      if (this.isAwaited && (await this.restoreFile(INITIAL_SNAPSHOT))) this.isWanted = false;
-    });
+  onLoaded(): void {
+    this.founders = null;
+    this.isExcluded = false;
+  }
+
+  /**
+   * The checksum of the file, or null until that is known. A file that cannot be read equals no other. But if snapshot() fails
+   * at all founders, none could send its state, so they must count as equal.
+   */
+  checksum(): number | null {
+    const { files, log } = this.parts.ports;
+    if (this.knownChecksum === null && !this.isWriting) {
+      this.knownChecksum = 'reading';
+      void withFile(files, INITIAL_SNAPSHOT, checksumOfSnapshot)
+        .catch(() => (this.writer.error === '' ? 2 ** 32 + log.recovered.identity.replicaId : 0))
+        .then((checksum) => (this.knownChecksum = checksum));
+    }
+    return typeof this.knownChecksum === 'number' ? this.knownChecksum : null;
   }
 
   /** A snapshot() that needs the migrated shape fails here, which stops nothing. */

@@ -153,6 +153,13 @@ export async function* readBlocks(
   }
 }
 
+/** Covers all blocks. @throws StoreError damaged */
+export async function checksumOfSnapshot(file: ReadableFile): Promise<number> {
+  let checksum = 0;
+  for await (const block of readBlocks(file)) ({ checksum } = block);
+  return checksum;
+}
+
 /** Reads one block without verifying it. @throws StoreError damaged */
 export async function readBlockAt(
   file: ReadableFile,

@@ -55,7 +55,8 @@ export class SnapshotLoader {
       const { metadata, end } = await readMetadata(file);
       const { head } = metadata;
       driver.requireVersion(head.version);
-      const isBehind = required === 'always' || driver.index < head[required];
+      // A machine without a command may have another initial state than the cluster.
+      const isBehind = required === 'always' || driver.index < Math.max(1, head[required]);
       if (isBehind || driver.isMigrationInDoubt(head)) await this.restore(file, end, head);
       this.adopt(metadata, 'snapshot');
       snapshots.onStored(name, { ...head }, file.size);

@@ -174,7 +174,7 @@ export class MachineState implements StateMachine, StateParts {
   }
 
   hashContents(isLatestSlot: boolean): ContentHash {
-    if (!this.driver.hasHash) return { type: 'none' };
+    if (!this.driver.hasHash || !this.isFounded) return { type: 'none' };
     return this.isAtSlotBoundary
       ? this.hasher.hash(this.metadata.head, isLatestSlot)
       : { type: 'unavailable' };
@@ -238,6 +238,11 @@ export class MachineState implements StateMachine, StateParts {
     return this.metadata.head.version;
   }
 
+  /** True once the cluster has its first version and its initial state. */
+  get isFounded(): boolean {
+    return this.metadata.head.version > 0 && !this.metadata.isFounding;
+  }
+
   get isRestoring(): boolean {
     return this.driver.isRestoring;
   }
@@ -266,7 +271,7 @@ export class MachineState implements StateMachine, StateParts {
   /** A snapshot from before the first version would count as a base for a replay of all versions (replay-guard.ts). */
   get mayCapture(): boolean {
     return (
-      this.version > 0 &&
+      this.isFounded &&
       !this.needsPeerSnapshot &&
       !this.guard.wasRemoved(this.snapshots.latest?.head, this.metadata.head)
     );
@@ -363,6 +368,7 @@ export class MachineState implements StateMachine, StateParts {
       listenerOf: (group) => this.sent.listenerOf(group),
       holdingOutcomes: (transaction) => this.sent.holdingOutcomes(transaction),
       onVersion: (version) => this.initial.capture(version),
+      onFounders: (founders) => this.initial.onFounders(founders),
       shouldYield: () => this.ports.monotonicMs() >= this.sliceEndMs,
     });
   }
@@ -397,6 +403,7 @@ export class MachineState implements StateMachine, StateParts {
     this.metadata = metadata;
     this.unfinishedSlot = null;
     this.expectedTo = 0;
+    this.initial.onLoaded();
     // The machine will get these commands again, and its program may have been corrected.
     this.outcomes.votes.delete(from(this.machineIndex + 1));
     this.applier = this.createApplier();

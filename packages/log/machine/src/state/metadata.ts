@@ -57,6 +57,8 @@ export class Metadata {
   chain: Hash64 | null = null;
   /** A checksum of the indexes that replays have skipped on the way to this state, or 0. Nothing else tells it from the state that the log gives. */
   skipChecksum = 0;
+  /** True from the first version until the entry `initial-state` (founding.ts). No snapshot is taken meanwhile. */
+  isFounding = false;
 
   constructor(head: Head = EMPTY_HEAD) {
     this.head = { ...head };
@@ -65,6 +67,15 @@ export class Metadata {
   /** The index that the next command gets. */
   get nextIndex(): number {
     return this.jumps.after(this.head.index);
+  }
+
+  /** Called where the first version takes effect. A single founder, and those of earlier releases, continue from their own states. */
+  beginFounding(slot: Slot): void {
+    const { configurations } = this.head;
+    const members = configurations.at(-1)?.configuration.members ?? [];
+    this.isFounding =
+      supports(clusterVersionAt(configurations, slot), 'one-initial-state') &&
+      members.filter(({ role }) => role !== 'witness').length > 1;
   }
 
   /** Called when the slot has been applied. */

@@ -42,6 +42,8 @@ export interface SlotApplierDependencies {
   readonly holdingOutcomes: (transaction: () => void) => void;
   /** Called where a version has taken effect, after its migration. */
   readonly onVersion?: (version: number) => void;
+  /** Returns false if the machine lacks the initial state of these founders. The slot then stays unfinished. */
+  readonly onFounders?: (founders: readonly number[]) => boolean;
   readonly shouldYield: () => boolean;
   /** For a replay that leaves commands out: returns the outcome of one that the machine must not get, and otherwise null. */
   readonly withhold?: (index: number) => Outcome | null;
@@ -114,6 +116,10 @@ export class SlotApplier {
       if (!('commands' in entry)) {
         // A change of version may call migrations and snapshot().
         if (this.isInTransaction) yield 'end-transaction';
+        while (entry.type === 'initial-state' && metadata.isFounding) {
+          if (this.deps.onFounders?.(entry.founders) === false) yield 'pause';
+          else metadata.isFounding = false;
+        }
         results.push(this.changeSettings(entry, slot));
         continue;
       }
@@ -334,7 +340,7 @@ export class SlotApplier {
       clients.close(entry);
       return true;
     }
-    if (entry.type === 'late-outcomes') return true;
+    if (entry.type === 'late-outcomes' || entry.type === 'initial-state') return true;
     if (entry.type === 'skip-indexes') {
       jumps.add(head.index, entry.nextIndex);
       return true;
@@ -354,6 +360,7 @@ export class SlotApplier {
     if (head.version > 0 && !isPrepared) return false;
     const position = { index: head.index, version: entry.version };
     this.deps.driver.migrate(head.version, position, migrationsIn(entry));
+    if (head.version === 0) this.deps.metadata.beginFounding(slot);
     head.version = entry.version;
     this.deps.onVersion?.(entry.version);
     return true;

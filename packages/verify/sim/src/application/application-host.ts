@@ -54,6 +54,7 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
       storage,
       checks,
       commands,
+      initialState: world.plan.initialStates?.[this.id - 1] ?? 0,
       hasHash: !this.hasHashOutage('absent') || !this.disk.memory.texts.has('state-contested'),
       isHashFailing: () => this.hasHashOutage('throws'),
       acceptsWrongly: (index) => this.acceptsWrongly(index),

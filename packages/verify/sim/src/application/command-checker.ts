@@ -43,6 +43,7 @@ export class CommandChecker {
   /** The number of the last command that was applied, for each submitting process. */
   private readonly lastNumbers = new Map<string, number>();
   private readonly snapshots: { readonly index: number; readonly bytes: Buffer }[] = [];
+  private initialState: number | null = null;
 
   constructor(private readonly reference: Reference) {}
 
@@ -59,6 +60,12 @@ export class CommandChecker {
     const command = { number: this.commands.length, bytes, submitters: [], refusals: 0, index: null };
     this.commands.push(command);
     return command;
+  }
+
+  checkInitialState(who: string, initialState: number): void {
+    this.initialState ??= initialState;
+    if (initialState !== this.initialState)
+      throw safety('S12', `${who} applies a command to another initial state than the others`);
   }
 
   onApply(who: string, [number, value, atMs = 0]: NumberedCommand, context: ApplyContext): void {

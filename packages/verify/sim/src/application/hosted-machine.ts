@@ -25,6 +25,8 @@ const RESTORING = 'half restored';
 const CORRUPT = 'corrupt';
 /** The key in a machine's storage that exists from a wrong outcome until the next restore. */
 const WRONG_OUTCOME = 'wrong outcome';
+/** The key in a machine's storage with the initial state that a restore has brought. */
+const INITIAL_STATE = 'initial state';
 /** The key in a machine's storage with the last version to which its state was migrated, in whole or in part. */
 const MIGRATED = 'migrated to';
 
@@ -33,6 +35,8 @@ export interface HostingProcess {
   readonly storage: Map<string, unknown>;
   readonly checks: Checks;
   readonly commands: CommandChecker;
+  /** Stands for a part of the initial state that only snapshots show. */
+  readonly initialState: number;
   /** False if this process's program lacks the application's hash(). */
   readonly hasHash: boolean;
   isHashFailing(): boolean;
@@ -87,6 +91,10 @@ export class HostedMachine implements Machine<NumberedCommand> {
             ? undefined
             : { atMs: timer.atMs, command: [TIMER, timer.command, timer.atMs] };
         });
+  }
+
+  private get initialState(): number {
+    return Number(this.process.storage.get(INITIAL_STATE) ?? this.process.initialState);
   }
 
   get hasWrongOutcome(): boolean {
@@ -158,6 +166,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
     process.guard(() => {
       this.checkIsNext(context.index);
       this.checkShape(context.version, 'a command');
+      process.commands.checkInitialState(process.name, this.initialState);
       process.commands.onApply(process.name, command, context);
       outcome = this.checked.apply(context.index);
     });
@@ -198,14 +207,14 @@ export class HostedMachine implements Machine<NumberedCommand> {
         throw safety('snapshot', `${this.process.name} takes a snapshot while another is open`);
       const read = this.checked.snapshot(position);
       this.unreadSnapshots.add(read);
-      chunks = this.readLater(this.index, this.isCorrupt, read);
+      chunks = this.readLater(this.index, Number(this.isCorrupt) + 2 * this.initialState, read);
     });
     return chunks;
   }
 
   private async *readLater(
     index: number,
-    isCorrupt: boolean,
+    marks: number,
     read: () => Promise<Buffer>,
   ): AsyncGenerator<Uint8Array> {
     const bytes = await this.process.perform(() => {
@@ -213,7 +222,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
       return read();
     });
     this.process.commands.onSnapshot(index, bytes);
-    yield Buffer.concat([Buffer.of(Number(isCorrupt)), bytes]);
+    yield Buffer.concat([Buffer.of(marks), bytes]);
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>, context: RestoreContext): Promise<void> {
@@ -231,7 +240,9 @@ export class HostedMachine implements Machine<NumberedCommand> {
     });
     process.storage.delete(RESTORING);
     process.storage.set(MIGRATED, context.version);
-    this.isCorrupt = snapshot[0] === 1;
+    const [marks = 0] = snapshot;
+    this.isCorrupt = marks % 2 === 1;
+    process.storage.set(INITIAL_STATE, marks >> 1);
     process.storage.delete(WRONG_OUTCOME);
   }
 

@@ -53,6 +53,8 @@ export interface ApplicationPlan extends Plan {
   readonly wrongOutcome?: { readonly replica: number; readonly fromMs: number; readonly isInReplay: boolean };
   /** The only replica is stopped at this time, and its next replay gives another hash(). */
   readonly changedRuleMs?: number;
+  /** What tells the initial states of the replicas apart. No disk is lost in such a run. */
+  readonly initialStates?: readonly number[];
 }
 
 export interface HashOutage {
@@ -100,6 +102,7 @@ export function applicationPlan(
   if (hasContestedState) return withContestedState(base, faultRandom);
   if (upgradesTo === undefined && seed % 10 === 7) return withBitRot(base, faultRandom);
   if (upgradesTo === undefined && seed % 10 === 3) return withMixedRetention(base, faultRandom);
+  if (upgradesTo === undefined && seed % 20 === 11) return withInitialStates(base, faultRandom);
   const plan = withMembershipChanges(random, {
     ...base,
     faults: [...drawFaults(faultRandom), ...drawRestores(faultRandom), ...drawWrongStates(seed, shape)],
@@ -229,6 +232,22 @@ function withWrongOutcome(
     wrongOutcome: { replica, fromMs, isInReplay },
     faults: isInReplay ? [restart] : clusterFaults,
   };
+}
+
+function withInitialStates(
+  base: Omit<ApplicationPlan, 'faults' | 'newProgramMs'>,
+  random: FaultRandom,
+): ApplicationPlan {
+  const others = drawFaults(random).filter(({ kind }) => !DISK_DAMAGE.includes(kind));
+  const early = crash(
+    random.initialMember(),
+    random.between(1, 1500),
+    random.writes(),
+    null,
+    random.between(500, 2000),
+  );
+  const initialStates = random.ids.map(() => random.integer(0, 2));
+  return { ...base, newProgramMs: [], initialStates, faults: sortedByTime([...others, early]) };
 }
 
 function withChangedRule(
