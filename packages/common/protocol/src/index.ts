@@ -4,6 +4,7 @@
  */
 export * from './copies.js';
 export * from './errors.js';
+export * from './membership/change-progress.js';
 export * from './membership/founding.js';
 export * from './limits.js';
 export type * from './membership/members.js';

@@ -89,7 +89,7 @@ const threw = (slot: number): Step => ({
 });
 const diverged = (isLogIntact: boolean): Step => ({
   type: 'diverged',
-  divergence: { isSplit: false, isLogIntact, slot: 4, index: 0, agreedIndex: 0, clusterVersion: 13 },
+  divergence: { isSplit: false, isLogIntact, slot: 4, index: 0, agreedIndex: 0 },
   reason: 'the majority disagrees',
   isBug: false,
   from: 2,

@@ -7,7 +7,6 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { Identity, Incarnation } from '@kvd/paxos';
-import { supports } from '@kvd/protocol';
 import type { Message } from './wire.js';
 
 export class DivergenceReports {
@@ -27,7 +26,7 @@ export class DivergenceReports {
   tick(hasDiverged: boolean): boolean {
     const { cluster, identity, peers, options, toTicks } = this.log;
     this.ticks += 1;
-    if (!hasDiverged || this.log.state.isReceivingSnapshot || !supports(cluster.version, 'agreed-outcomes')) {
+    if (!hasDiverged || this.log.state.isReceivingSnapshot) {
       this.hopelessTicks = 0;
       return false;
     }

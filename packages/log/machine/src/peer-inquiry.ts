@@ -1,6 +1,6 @@
 /**
  * Asks the members that have a state about a range of slots or commands, until each has answered for all of it. Whatever this
- * service lacks is requested in this way: records of the command index, outcomes, and the results of commands with an id.
+ * service lacks is requested in this way: records of the command index, outcomes, results, and the founders' checksums.
  *
  * Rule: nothing is given up while a member has not answered, however long that member is down. (L17)
  */

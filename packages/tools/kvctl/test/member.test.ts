@@ -13,7 +13,7 @@ import t, { type Test } from 'tap';
 import { completeSites } from '../src/cli/completion.js';
 import { parseChange } from '../src/cli/define/member.js';
 import { MembersClient } from '../src/members/members-client.js';
-import { progressOf } from '../src/members/members-goal.js';
+import { progressOf } from '@kvd/protocol';
 import { membersText, planText, toleranceText } from '../src/members/members-text.js';
 import { serve } from './serve.js';
 

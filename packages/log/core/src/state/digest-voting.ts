@@ -38,8 +38,6 @@ export interface Divergence {
   /** The states differed at `index`. They were last seen to agree at `agreedIndex`, which is 0 if this process never saw that. */
   readonly index: number;
   readonly agreedIndex: number;
-  /** The cluster version when the divergence was found. */
-  readonly clusterVersion: number;
 }
 
 export const UNDECIDED = { type: 'undecided' } as const;

@@ -32,10 +32,7 @@ const COMPARISONS_RETAINED = 8;
 const ABSTAINING_LAG_SLOTS = 1024;
 
 export interface DivergenceDetectorDependencies
-  extends Pick<
-    ReplicaContext,
-    'identity' | 'options' | 'ports' | 'node' | 'neighbors' | 'versions' | 'toTicks'
-  > {
+  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'neighbors' | 'toTicks'> {
   readonly trust: TrustKeeper;
   /** False while the state is distrusted, is being replaced, or waits for a snapshot, and on a witness. */
   readonly hasUsableState: () => boolean;
@@ -132,7 +129,13 @@ export class DivergenceDetector {
     const { trust, ports, node } = this.deps;
     if (trust.current.confirmation.type !== 'overruled') return;
     const index = ports.state.index ?? 0;
-    this.onDiverged({ isSplit: false, isLogIntact: true, slot: node.chosenThrough, index, agreedIndex: 0 });
+    this.deps.onDiverged({
+      isSplit: false,
+      isLogIntact: true,
+      slot: node.chosenThrough,
+      index,
+      agreedIndex: 0,
+    });
   }
 
   onServiceDiverged(index: number, isSplit: boolean): void {
@@ -143,7 +146,7 @@ export class DivergenceDetector {
     if (!isSplit && members.filter(({ role }) => role !== 'witness').length > 1)
       trust.dispatch({ type: 'service-overruled' });
     const slot = ports.state.appliedThrough;
-    this.onDiverged({ isSplit, isLogIntact: true, slot, index, agreedIndex: index - 1 });
+    this.deps.onDiverged({ isSplit, isLogIntact: true, slot, index, agreedIndex: index - 1 });
   }
 
   onApplied(slot: Slot): void {
@@ -195,7 +198,7 @@ export class DivergenceDetector {
         return contest(verdict.isAboutContents || hasContentHash);
       case 'split':
         contest(hasContentHash);
-        return this.onDiverged({
+        return this.deps.onDiverged({
           isSplit: true,
           isLogIntact: false,
           slot,
@@ -210,7 +213,7 @@ export class DivergenceDetector {
         if (own === null) return;
         if (!conflict(own.digest, verdict.digest)) return this.onMajority(slot, own, verdict.digest);
         trust.dispatch({ type: 'overruled', isAboutContents: verdict.digest.contents !== null });
-        return this.onDiverged({
+        return this.deps.onDiverged({
           isSplit: false,
           isLogIntact: own.digest.chain === verdict.digest.chain,
           slot,
@@ -218,10 +221,6 @@ export class DivergenceDetector {
           agreedIndex,
         });
     }
-  }
-
-  private onDiverged(found: Omit<Divergence, 'clusterVersion'>): void {
-    this.deps.onDiverged({ ...found, clusterVersion: this.deps.versions.current });
   }
 
   private onMajority(slot: Slot, own: OwnDigest, majority: StateDigest): void {

@@ -8,6 +8,7 @@ import {
   KvdError,
   type MemberChange,
   type MembersReport,
+  progressOf,
   REPLICA_ID_MAX,
 } from '@kvd/protocol';
 import type { AddMemberOptions, CallOptions } from '../api.js';
@@ -172,19 +173,20 @@ export class MemberChanges {
     const stopReason = change.type === 'add' ? this.stopNotices.reasonOf(change.replicaId) : null;
     if (stopReason !== null && (member === undefined || member.role === 'learner'))
       return this.onStopped(pending, stopReason, member !== undefined);
-    const progress = progressOf(change, report);
+    const { isDone, hasBegun } = progressOf(change, report, 0);
+    const votes = member !== undefined && (member.role !== 'learner' || member.promoteTo !== null);
     const problem = change.type === 'add' ? this.whyNotAdded(change.replicaId, report) : '';
     if (problem !== '') this.onRefused(pending, problem);
-    else if (progress === 'done') {
-      if (!this.isLearnerBehind(pending, report)) call.resolve();
-    } else if (progress === 'impossible')
+    else if (change.type === 'add' && !change.promote && votes)
       call.reject(
         new KvdError(
           'KVD_MEMBERS_REFUSED',
           `replica ${change.replicaId} votes or is about to, and cannot become a learner`,
         ),
       );
-    else if (progress === 'begun') {
+    else if (isDone) {
+      if (!this.isLearnerBehind(pending, report)) call.resolve();
+    } else if (hasBegun) {
       call.mayHaveEffect = true;
       pending.refusal = null;
     } else this.request(pending, change);
@@ -257,21 +259,4 @@ export class MemberChanges {
 
 function isRefusal(response: Response): response is ErrorResponse & { readonly code: 'KVD_MEMBERS_REFUSED' } {
   return response.type === 'error' && response.code === 'KVD_MEMBERS_REFUSED';
-}
-
-type Progress = 'not-begun' | 'begun' | 'done' | 'impossible';
-
-function progressOf(change: Change, report: MembersReport): Progress {
-  const { type, replicaId } = change;
-  if (type === 'move-leader') return report.leader === replicaId ? 'done' : 'not-begun';
-  const member = report.members.find(({ id }) => id === replicaId);
-  if (type === 'add' && !change.promote && member !== undefined) {
-    if (member.role !== 'learner' || member.promoteTo !== null) return 'impossible';
-    return report.done ? 'done' : 'begun';
-  }
-  if (type === 'add' && member?.role === 'learner') return member.promoteTo === null ? 'not-begun' : 'begun';
-  // It has lost its disk, and the leader is about to readmit it.
-  if (type === 'add' && member !== undefined && member.stranger !== '') return 'begun';
-  if ((member === undefined) === (type === 'add')) return 'not-begun';
-  return report.done ? 'done' : 'begun';
 }

@@ -8,7 +8,7 @@
 import { crc32 } from 'node:zlib';
 import type { LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
-import { type ErrorCode, KvdError, type MsgpackWriter, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
+import { type ErrorCode, KvdError, type MsgpackWriter, PAGE_BYTES_MAX } from '@kvd/protocol';
 import {
   bytesOfCall,
   type ClientRequest,
@@ -19,6 +19,8 @@ import {
   type NumberedCall,
   refusalOf,
 } from '@kvd/protocol/machine';
+import { at } from '../outcomes/index-set.js';
+import { PeerInquiry } from '../peer-inquiry.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import {
   CLIENT_SESSIONS_MAX,
@@ -85,8 +87,8 @@ export interface Batch {
   found: { readonly session: ClientSession; readonly table: ClientSessions } | null;
   /** How many calls have their outcome. */
   answered: number;
-  /** While the peers are asked for the next call's outcome: the members that lack it too. */
-  lacking: Set<ReplicaId> | null;
+  /** Null unless the peers are asked for the next call's outcome. */
+  inquiry: PeerInquiry | null;
 }
 
 export interface ClientSubmitterDependencies {
@@ -138,7 +140,7 @@ export class ClientSubmitter {
     for (const batch of this.decided) {
       if (batch.client.isClosed || nowMs >= batch.deadlineMs)
         this.fail(batch, 'this replica did not get the outcome of the command in time');
-      else if (batch.lacking !== null) this.askPeers(batch, batch.lacking);
+      else if (batch.inquiry !== null) batch.inquiry.tick();
       else this.answer(batch);
     }
   }
@@ -159,9 +161,9 @@ export class ClientSubmitter {
   }
 
   onReply(from: ReplicaId, { key, number, sequence, outcome }: Message<'result-reply'>): void {
-    for (const { request, sequences, answered, found, lacking } of this.decided) {
+    for (const { request, sequences, answered, found, inquiry } of this.decided) {
       if (request.key !== key || request.number !== number || sequences[answered] !== sequence) continue;
-      if (outcome.length === 0) lacking?.add(from);
+      if (outcome.length === 0) inquiry?.onAnswer(from, inquiry.range);
       else found?.table.repairResult(found.session, sequence, outcome);
     }
     this.pump();
@@ -171,33 +173,11 @@ export class ClientSubmitter {
     const { log, whyNotReady } = this.deps;
     const { refusal } = log.trust;
     if (refusal !== null) return new KvdError(refusal.code, refusal.message);
-    if (!isCaughtUp(log))
-      return new KvdError(
-        'KVD_UNAVAILABLE',
-        `this replica is not ready: ${whyNotReady() || 'it is catching up'}`,
-      );
-    return supports(log.cluster.version, 'client-sessions') ? null : this.versionRefusal;
-  }
-
-  /** Unless a member is known to run an older release, the version may be about to rise, so the client waits. */
-  private get versionRefusal(): KvdError {
-    const { cluster, identity, peers } = this.deps.log;
-    const others = cluster.members
-      .map(({ replicaId }) => replicaId)
-      .filter((id) => id !== identity.replicaId);
-    const rule =
-      'clients can submit commands only once all members have been connected with release 0.11.0 or later';
-    for (const id of others) {
-      const version = peers.versionOf(id);
-      if (version !== null && !supports(version, 'client-sessions'))
-        return new KvdError('KVD_LEVEL_TOO_LOW', `${rule}, and replica ${id} runs an older one`);
-    }
-    const absent = others.find((id) => peers.versionOf(id) === null);
-    const obstacle =
-      absent === undefined
-        ? 'the leader has yet to record that'
-        : `replica ${absent} is not connected: start it, or remove it`;
-    return new KvdError('KVD_UNAVAILABLE', `${rule}, and ${obstacle}`);
+    if (isCaughtUp(log)) return null;
+    return new KvdError(
+      'KVD_UNAVAILABLE',
+      `this replica is not ready: ${whyNotReady() || 'it is catching up'}`,
+    );
   }
 
   private open(client: RemoteClient, key: string, respond: Respond): void {
@@ -248,7 +228,7 @@ export class ClientSubmitter {
       phase: 'proposed',
       found: session === undefined ? null : { session, table },
       answered: 0,
-      lacking: null,
+      inquiry: null,
     };
     this.batches.add(batch);
     const entry: Entry = {
@@ -335,7 +315,7 @@ export class ClientSubmitter {
       for (let bytes = 0; batch.answered < sequences.length && bytes < PAGE_BYTES_MAX; batch.answered += 1) {
         const outcome = this.outcomeOf(batch, session, sequences[batch.answered] as number);
         if (outcome === null || !batch.client.hasRoomFor(bytes + outcome.length)) break;
-        batch.lacking = null;
+        batch.inquiry = null;
         outcomes.push(outcome);
         bytes += outcome.length;
       }
@@ -354,23 +334,12 @@ export class ClientSubmitter {
       return (command && this.deps.state.metadata.ids.outcomeOf(command)) ?? outcome;
     }
     if (result.outcome.length > 0) return result.outcome;
-    if (batch.lacking === null) {
-      batch.lacking = new Set([this.deps.log.identity.replicaId]);
-      this.askPeers(batch, batch.lacking);
+    if (batch.inquiry === null) {
+      const query: Message = { type: 'result-query', ...batch.request, sequence };
+      batch.inquiry = new PeerInquiry(this.deps.log, at(sequence), () => query, 0);
+      batch.inquiry.tick();
     }
-    return this.membersOutside(batch.lacking).length === 0 ? LOST : null;
-  }
-
-  private askPeers({ request, sequences, answered }: Batch, lacking: ReadonlySet<ReplicaId>): void {
-    const query = { type: 'result-query', ...request, sequence: sequences[answered] as number } as const;
-    for (const replicaId of this.membersOutside(lacking)) this.deps.log.peers.send<Message>(replicaId, query);
-  }
-
-  private membersOutside(ids: ReadonlySet<ReplicaId>): ReplicaId[] {
-    const { members } = this.deps.log.cluster;
-    return members.flatMap(({ replicaId, role }) =>
-      role === 'witness' || ids.has(replicaId) ? [] : replicaId,
-    );
+    return batch.inquiry.isExhausted ? LOST : null;
   }
 
   private fail(batch: Batch, reason: string, code: ErrorCode = 'KVD_UNAVAILABLE'): void {

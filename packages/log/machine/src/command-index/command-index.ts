@@ -26,7 +26,7 @@ import {
   type Page,
   type StoredPage,
 } from './index-files.js';
-import { type AppliedSlot, PAGE_SLOTS, withOutcomesFrom, withoutOutcomesAfter } from './index-records.js';
+import { type AppliedSlot, PAGE_SLOTS, withOutcomesFrom } from './index-records.js';
 import { type IndexRange, through } from '../outcomes/index-set.js';
 import type { Head } from '../state/metadata.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
@@ -322,18 +322,10 @@ export class CommandIndex {
 
   // Outcomes
 
-  /** Called if a machine has diverged after this command, and its outcomes were recorded without a vote. @throws if the disk fails */
-  forgetOutcomesAfter(index: number): Promise<void> {
-    return this.change(async () => {
-      for (const file of this.chain.filter(({ summary }) => summary.lastIndex > index))
-        await this.amend(file, (applied) => withoutOutcomesAfter(applied, index));
-    });
-  }
-
-  /** Rewrites the file, unless `change` returns each record as it is. It must keep all but the outcomes. */
-  private async amend(file: IndexedFile, change: (applied: AppliedSlot) => AppliedSlot): Promise<void> {
+  /** Rewrites the file, unless it has all outcomes that are agreed by now. */
+  private async amend(file: IndexedFile): Promise<void> {
     const old = await this.pagesOf(file);
-    const pages = mapRecords(old, change);
+    const pages = mapRecords(old, this.withOutcomes);
     if (pages.every(({ slots }, at) => slots.every((applied, i) => applied === old[at]?.slots[i]))) return;
     const replacement = this.replace(file, pages);
     file.replacement = replacement.catch(() => undefined);
@@ -484,7 +476,7 @@ export class CommandIndex {
       const filed = through(this.storedThrough.index);
       // An old file that cannot be read must not prevent snapshots. The next one tries again.
       for (const file of earlier)
-        await this.amend(file, this.withOutcomes).catch(() => outcomes.delete(indexesOf(file.summary)));
+        await this.amend(file).catch(() => outcomes.delete(indexesOf(file.summary)));
       for (const range of outcomes.known.rangesIn(filed)) this.ledger.onFiled(range);
     });
   }

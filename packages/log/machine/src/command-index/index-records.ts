@@ -1,6 +1,6 @@
 /** The records of the command index, as they are stored in its files and in archives, and sent to peers. */
 import { codec, type Decoded, fields, list, uint } from '@kvd/protocol';
-import { type IndexRange, IndexSet, through } from '../outcomes/index-set.js';
+import { type IndexRange, IndexSet } from '../outcomes/index-set.js';
 import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec, UNLIMITED } from '../outcomes/outcome-runs.js';
 
 export const PAGE_SLOTS = 256;
@@ -58,10 +58,4 @@ export function withOutcomesFrom(applied: AppliedSlot, others: OutcomeTable): Ap
   }
   const own = new OutcomeTable(applied.outcomes);
   return own.fillFrom(others, range).length === 0 ? applied : { ...applied, outcomes: own.runsIn(range) };
-}
-
-/** Returns the same record if it has no outcome of a later command. */
-export function withoutOutcomesAfter(applied: AppliedSlot, lastKept: number): AppliedSlot {
-  if (applied.lastIndex <= lastKept || applied.outcomes.length === 0) return applied;
-  return { ...applied, outcomes: new OutcomeTable(applied.outcomes).runsIn(through(lastKept)) };
 }

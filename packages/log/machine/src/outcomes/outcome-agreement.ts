@@ -8,7 +8,6 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import { type Identity, majorityOf, type Member, type ReplicaId } from '@kvd/paxos';
-import { supports } from '@kvd/protocol';
 import type { Message } from '../wire.js';
 import { ALL, at, from, type IndexRange, IndexSet, through } from './index-set.js';
 import type { MachineState } from '../state/machine-state.js';
@@ -188,8 +187,6 @@ export class OutcomeAgreement {
   private get decidesAlone(): boolean {
     const { cluster, identity } = this.log;
     if (cluster.members.length === 0) return false;
-    // The history from before that capability was recorded without a vote.
-    if (!supports(cluster.version, 'agreed-outcomes')) return true;
     return cluster.members.every(
       ({ role, incarnation }) => (role === 'voter') === (incarnation === identity.incarnation),
     );
@@ -197,8 +194,7 @@ export class OutcomeAgreement {
 
   /** In another lineage, the same index means another command. */
   private get mayCompare(): boolean {
-    const { trust, cluster } = this.log;
-    return supports(cluster.version, 'agreed-outcomes') && trust.isLogConfirmed && !this.state.isRestoring;
+    return this.log.trust.isLogConfirmed && !this.state.isRestoring;
   }
 
   private votesOf({ replicaId, incarnation }: Identity, isCopy: boolean): PeerVotes | null {

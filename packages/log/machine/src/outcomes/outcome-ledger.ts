@@ -149,8 +149,9 @@ export class OutcomeLedger {
     for (const each of [this.votes, this.agreed, this.unfiled]) each.delete(from(index + 1));
   }
 
-  /** Discards all votes of a machine that has diverged, and the agreed outcomes after this index. */
-  async discard(trustedThrough: number): Promise<void> {
+  /** Discards all votes of a machine that has diverged, and the agreed outcomes too if its log has. */
+  async discard(isLogIntact: boolean): Promise<void> {
+    const trustedThrough = isLogIntact ? Number.POSITIVE_INFINITY : 0;
     for (const range of this.votes.known.rangesIn(through(trustedThrough)))
       for (const absent of this.agreed.known.absentIn(range)) this.missing.add(absent);
     this.votes.delete(ALL);

@@ -10,7 +10,7 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
-import { encodeAs, supports } from '@kvd/protocol';
+import { encodeAs } from '@kvd/protocol';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import { lackingIn, slotCodec } from '../command-index/index-records.js';
 import { ALL, type IndexRange, IndexSet, through } from '../outcomes/index-set.js';
@@ -67,7 +67,7 @@ export class ArchiveRecords {
     this.ticks += 1;
     if (this.isWorking || this.ticks % log.toTicks(APPEND_INTERVAL_MS) !== 0) return;
     if (this.saved !== null && this.saved.length === 0 && this.owed.end === 0) return;
-    if (!supports(log.cluster.version, 'agreed-outcomes') || !isCaughtUp(log) || log.trust.isDisputed) return;
+    if (!isCaughtUp(log) || log.trust.isDisputed) return;
     if (state.appliedThrough < state.ports.log.recovered.chosenThrough) return;
     this.isWorking = true;
     // After a failure, a later tick tries again.

@@ -6,7 +6,6 @@
  * a machine that has diverged or is in doubt goes back.
  */
 import { type Divergence, type Done, type SnapshotInstaller, SnapshotRefusedError } from '@kvd/log-core';
-import { supports } from '@kvd/protocol';
 import { asBuffer, damaged, isDamage } from '@kvd/storage';
 import type { DraftFile, ReadableFile } from '../ports.js';
 import { type Head, Metadata } from '../state/metadata.js';
@@ -133,12 +132,8 @@ export class SnapshotLoader {
   /** After a divergence, the snapshot replaces the machine whatever its index. If the log differed too, it ends the command index. */
   private async commit(draft: DraftFile, divergence: Divergence | null): Promise<void> {
     const { driver, outcomes, commands, snapshots } = this.parts;
-    if (divergence !== null) {
-      const trustedThrough = lastTrustedOutcome(divergence);
-      // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
-      await Promise.all([driver.discard(), outcomes.discard(trustedThrough)]);
-      if (divergence.isLogIntact) await commands.forgetOutcomesAfter(trustedThrough);
-    }
+    // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
+    if (divergence !== null) await Promise.all([driver.discard(), outcomes.discard(divergence.isLogIntact)]);
     await (divergence?.isLogIntact === false
       ? commands.clear()
       : commands.flushAll(this.parts.appliedThrough));
@@ -153,10 +148,4 @@ export class SnapshotLoader {
     await snapshots.removeOlder();
     await commands.tidy();
   }
-}
-
-/** The recorded outcomes after this index may be those of the machine that has diverged. */
-function lastTrustedOutcome({ isLogIntact, clusterVersion, agreedIndex }: Divergence): number {
-  if (!isLogIntact) return 0;
-  return supports(clusterVersion, 'agreed-outcomes') ? Number.POSITIVE_INFINITY : agreedIndex;
 }

@@ -155,8 +155,7 @@ export class LogClient<Command = unknown, Result = unknown> {
    * @throws KvdError KVD_REJECTED: `apply()` threw the Rejection that is its `cause`. KVD_OUTCOME_UNKNOWN: the call timed out,
    *   or was aborted, after it had been sent. It may have been applied, or may still be, but never after a later call of this client.
    *   KVD_RESULT_LOST: it was applied, but its result is too large. The call has done nothing after KVD_BAD_REQUEST or another code of the replica's `check`,
-   *   KVD_UNAVAILABLE (no leader), KVD_OVERLOADED (too many waiting calls, or sessions), KVD_TOO_LARGE, KVD_IDEMPOTENCY_CONFLICT, KVD_CLOSED, or
-   *   KVD_LEVEL_TOO_LOW (a member still runs a release before 0.11.0).
+   *   KVD_UNAVAILABLE (no leader), KVD_OVERLOADED (too many waiting calls, or sessions), KVD_TOO_LARGE, KVD_IDEMPOTENCY_CONFLICT or KVD_CLOSED.
    */
   submit(command: Command, options?: LogSubmitOptions): Promise<Result> {
     try {

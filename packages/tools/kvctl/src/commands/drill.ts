@@ -25,7 +25,7 @@ import { messageOf } from '@kvd/store-protocol';
 import type { Context } from '../context.js';
 import { CliError, describeError, EXIT, type ExitCode, usage } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
-import { progressOf } from '../members/members-goal.js';
+import { progressOf } from '@kvd/protocol';
 import { exitCodeOfSignal } from '../stop.js';
 import { requireReplicaPlatform } from '../platform.js';
 

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
-import { progressOf } from '../members/members-goal.js';
+import { progressOf } from '@kvd/protocol';
 import { MembersProgress } from '../members/members-progress.js';
 import {
   aftermathLines,
@@ -102,7 +102,6 @@ export async function memberChange(
     await client.list();
   }
   const initialReport = await client.request({ change, plan: false, force });
-  remindSoleFounder(context, change, initialReport);
   if (waitMs === 0) {
     const lines = [initialReport.message, ...layoutWarningLines(initialReport.layout)];
     await context.out.result(initialReport, lines.join('\n'));
@@ -123,16 +122,6 @@ export async function memberChange(
   } finally {
     stop.dispose();
   }
-}
-
-/** Some clusters of one may grow before its founder has another command line (OPERATIONS, "Growing a cluster of one"). */
-function remindSoleFounder({ out }: Context, change: MemberChange, { members }: MembersReport): void {
-  if (change.type !== 'add' || change.replaces !== 0) return;
-  const [founder, ...others] = members.filter(({ id }) => id !== change.replicaId);
-  if (founder === undefined || others.length > 0) return;
-  out.hint(
-    `kvctl: start replica ${founder.id} with --join from now on, unless you already do. It refuses to start with only itself in --peers, which would found a second cluster if it lost its disk (in kvd/log, these are the options join and peers)`,
-  );
 }
 
 /**

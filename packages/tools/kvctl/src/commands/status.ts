@@ -6,6 +6,7 @@
  * Progress is counted in slots, the positions of the Paxos log. `chosenThrough` is Raft's commit index, and
  * `appliedThrough` its applied index.
  */
+import { lagText } from '@kvd/protocol';
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { findings, historySentence, mebibytes } from '@kvd/diagnostics';
 import type { SiteLayout } from '@kvd/store-protocol';
@@ -15,7 +16,6 @@ import { EXIT, type ExitCode } from '../errors.js';
 import { fittedTable, tableOf, widthOf } from '../io/fitted-table.js';
 import { objectsIn } from '../http.js';
 import { MembersClient } from '../members/members-client.js';
-import { lagText } from '../members/members-text.js';
 import { layoutLines, leaderPlacementLines } from '../members/sites-text.js';
 import { asTyped, clusterCommand } from '../paths.js';
 import {

@@ -4,7 +4,7 @@
  */
 import { escaped } from '../io/bytes.js';
 import type { Output } from '../io/output.js';
-import type { ChangeProgress } from './members-goal.js';
+import type { ChangeProgress } from '@kvd/protocol';
 
 export class MembersProgress {
   private stage = '';

@@ -2,6 +2,7 @@
  * Formats the output of `kvctl member`: the member table, the fault tolerance of the cluster, and the plan of a
  * membership change (a dry run that lists its steps). A witness is a member that votes but stores no keys. No I/O.
  */
+import { lagText } from '@kvd/protocol';
 import type { MemberChange, MemberReport, MembersReport, PlanStep, Tolerance } from '@kvd/store-protocol';
 import { tableOf } from '../io/fitted-table.js';
 import {
@@ -179,15 +180,4 @@ function roleText({ role, leader, promoteTo, replaces }: MemberReport): string {
   if (leader) return 'leader';
   const instead = replaces === 0 ? '' : `, for ${replaces}`;
   return promoteTo === null ? role : `${role}, to be ${promoteTo}${instead}`;
-}
-
-/**
- * A restored or recovered cluster numbers its log slots from above this value. So a replica whose lag (in slots) is
- * this large has no data yet, and its lag is shown as `all`.
- */
-const ALL_SLOTS = 1_000_000_000;
-
-export function lagText(lag: number | null): string {
-  if (lag === null) return '?';
-  return lag < ALL_SLOTS ? String(lag) : 'all';
 }

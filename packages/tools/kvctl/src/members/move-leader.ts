@@ -2,7 +2,7 @@
 import { KvdError } from '@kvd/client';
 import type { MemberChange, MembersReport } from '@kvd/store-protocol';
 import type { MembersClient } from './members-client.js';
-import { progressOf } from './members-goal.js';
+import { progressOf } from '@kvd/protocol';
 
 /** Each attempt that fails leaves the cluster without a leader for a moment. */
 const ATTEMPTS_MAX = 3;

@@ -1,13 +1,20 @@
 /**
  * Determines from the leader's report whether a membership change is complete, and what it is waiting for. `kvctl
- * member` polls the report and shows this progress. A change is complete when the member list matches the request, the
+ * member` and the calls of `kvd/log` both wait by polling the report. A change is complete when the member list matches the request, the
  * new configuration governs the next log slot (`inForce`), and a quorum knows it (`done`). No I/O.
  */
-import type { MemberChange, MemberReport, MembersReport } from '@kvd/store-protocol';
-import { lagText } from './members-text.js';
+import type { MemberChange, MemberReport, MembersReport } from './members.js';
+
+/**
+ * A restored or recovered cluster numbers its log slots from above this value. So a replica whose lag (in slots) is
+ * this large has no data yet, and its lag is shown as `all`.
+ */
+const ALL_SLOTS = 1_000_000_000;
 
 export interface ChangeProgress {
   readonly isDone: boolean;
+  /** False while the report shows no trace of the change, which must then be requested, or requested again. */
+  readonly hasBegun: boolean;
   /** What the change waits for. The text changes only when the change waits for something else. */
   readonly stage: string;
   /** Progress within the stage, which changes constantly. May be empty. */
@@ -21,17 +28,16 @@ export function progressOf(
   leaderBefore: number,
 ): ChangeProgress {
   const pending = pendingStep(change, report, leaderBefore);
-  if (pending !== null) return { isDone: false, detail: '', ...pending };
-  const configuration = `the configuration of slot ${report.slot}`;
-  if (change.type === 'move-leader') return { isDone: true, stage: '', detail: '' };
-  if (!report.inForce) return { isDone: false, stage: `${configuration} takes effect`, detail: '' };
-  if (!report.done) return { isDone: false, stage: `${configuration} becomes known to a quorum`, detail: '' };
-  return { isDone: true, stage: '', detail: '' };
+  if (pending !== null) return { isDone: false, hasBegun: false, detail: '', ...pending };
+  const isDone = change.type === 'move-leader' || (report.inForce && report.done);
+  const stage = `the configuration of slot ${report.slot} ${report.inForce ? 'becomes known to a quorum' : 'takes effect'}`;
+  return { isDone, hasBegun: true, stage: isDone ? '' : stage, detail: '' };
 }
 
 interface PendingStep {
   readonly stage: string;
   readonly detail?: string;
+  readonly hasBegun?: boolean;
 }
 
 /** Returns the step that the change is still waiting for, or null if the membership matches the request. */
@@ -80,10 +86,14 @@ function pendingAdd(
   report: MembersReport,
 ): PendingStep | null {
   const { replicaId, promote, replaces } = change;
-  if (memberOf(report, replicaId) === undefined) return { stage: `replica ${replicaId} becomes a member` };
+  const member = memberOf(report, replicaId);
+  if (member === undefined) return { stage: `replica ${replicaId} becomes a member` };
   if (promote) {
     const pending = pendingPromotion(replicaId, report);
     if (pending !== null) return pending;
+    // It has lost its disk, and the leader is about to readmit it.
+    if (member.stranger !== '' && !member.reachable)
+      return { stage: `replica ${replicaId} is admitted again`, detail: member.note, hasBegun: true };
   }
   // `replaces` is the member that the new replica replaces, or 0 for none.
   return replaces === 0 ? null : pendingRemoval(replaces, report);
@@ -102,8 +112,14 @@ function pendingPromotion(id: number, report: MembersReport): PendingStep | null
     member.lag === null ? '' : `${lagText(member.lag)} ${member.lag === 1 ? 'slot' : 'slots'} behind`;
   return {
     stage: `replica ${id} catches up`,
+    hasBegun: member.promoteTo !== null,
     detail: [lag, member.note].filter((text) => text !== '').join('; '),
   };
+}
+
+export function lagText(lag: number | null): string {
+  if (lag === null) return '?';
+  return lag < ALL_SLOTS ? String(lag) : 'all';
 }
 
 function memberOf(report: MembersReport, id: number): MemberReport | undefined {
