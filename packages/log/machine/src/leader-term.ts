@@ -5,7 +5,7 @@ import type { MachineState } from './state/machine-state.js';
 export class LeaderTerm {
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<MachineState, 'awaitsMigration' | 'isFounded' | 'isRestoring'>,
   ) {}
 
   /** A number that is different for each leadership, or 0 if this replica is no such leader now. */

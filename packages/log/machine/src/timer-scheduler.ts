@@ -23,7 +23,7 @@ const REPEAT_MS_MAX = 5_000;
 
 export interface TimerSchedulerDependencies {
   readonly log: LogHandle;
-  readonly state: MachineState;
+  readonly state: Pick<MachineState, 'appliedThrough' | 'isAtSlotBoundary' | 'nextTimer'>;
   readonly ports: Pick<MachinePorts, 'steadyMs' | 'random' | 'trace'>;
   readonly clock: LogClock;
   readonly leaderTerm: LeaderTerm;

@@ -38,7 +38,10 @@ export class VersionManager {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<
+      MachineState,
+      'driver' | 'durableThrough' | 'metadata' | 'schedule' | 'version'
+    >,
   ) {}
 
   /** True while the leader must not propose commands. */

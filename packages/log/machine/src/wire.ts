@@ -26,6 +26,7 @@ import {
 } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX, sessionFields } from '@kvd/protocol/machine';
 import { pageCodec } from './command-index/index-records.js';
+import type { RecordedMigrations } from './driver/migrations.js';
 import { runsCodec } from './outcomes/outcome-runs.js';
 
 export const GROUP_COMMANDS_MAX = 512;
@@ -234,3 +235,8 @@ export const machinePeerCodec = new PeerCodec<Request, Response, Message>(
   },
   MESSAGES,
 );
+
+export function migrationsIn(entry: VersionChange): RecordedMigrations {
+  if (entry.type === 'begin-version') return entry.migrations;
+  return entry.type === 'migrate-to-version' ? 'at-least-one' : 'unknown';
+}

@@ -7,9 +7,9 @@ import { GroupQueue } from '../src/calls/group-queue.js';
 import { SentGroups } from '../src/calls/sent-groups.js';
 import { Rejection } from '../src/machine.js';
 import type { MachineFiles } from '../src/ports.js';
-import { createOfflineApplier } from '../src/recovery/offline-applier.js';
+import { createOfflineApplier } from '../src/state/offline-applier.js';
 import { MachineDriver } from '../src/driver/machine-driver.js';
-import { EMPTY_HEAD, Metadata } from '../src/state/metadata.js';
+import { EMPTY_HEAD, Metadata } from '../src/metadata/metadata.js';
 import { SESSION_IDLE_MS } from '../src/deduplication/sessions.js';
 import { encodedGroupCodec } from '../src/wire.js';
 

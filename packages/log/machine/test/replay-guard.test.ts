@@ -1,6 +1,6 @@
 import type { Identity } from '@kvd/paxos';
 import { test } from 'tap';
-import { ReplayGuard } from '../src/state/replay-guard.js';
+import { ReplayGuard } from '../src/metadata/replay-guard.js';
 
 const SELF = { replicaId: 2, incarnation: 'new' } as Identity;
 const FORMER_SELF = { replicaId: 2, incarnation: 'old' } as Identity;

@@ -2,19 +2,20 @@
  * Reads the commands that apply() has received, for entries(). The batches come from the log, and the command index says
  * which of their commands were applied. A reader holds at most one page of the log in memory, and retains nothing on disk.
  */
-import { decodeBatch, type LogHandle, UnrepairedError } from '@kvd/log-core';
+import { type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { Slot, SlotEntry } from '@kvd/paxos';
-import { checkOptionNames, decodeAs, KvdError, messageOf, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
+import { checkOptionNames, KvdError, messageOf, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
 import { decodeValue } from '@kvd/protocol/machine';
 import type { EntriesOptions, LogEntry, UncertainLogEntry } from '../api.js';
 import type { ApplyContext } from '../machine.js';
-import { foreignPositionError } from '../state/index-jumps.js';
+import { foreignPositionError } from '../metadata/index-jumps.js';
 import { type AppliedSlot, lackingIn, withOutcomesFrom } from '../command-index/index-records.js';
 import { ALL, type IndexRange, IndexSet } from '../outcomes/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
-import type { OutcomeAgreement } from '../outcomes/outcome-agreement.js';
+import type { OutcomeAgreement } from '../peers/outcome-agreement.js';
 import { OutcomeTable } from '../outcomes/outcome-runs.js';
-import { type EncodedCommand, entryCodec } from '../wire.js';
+import { appliedCommandsOf } from '../state/offline-applier.js';
+import type { EncodedCommand } from '../wire.js';
 import { Call, checkCallOptions } from './call.js';
 import type { Reader } from './reader.js';
 
@@ -33,7 +34,7 @@ export class EntryReader {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<MachineState, 'commands' | 'machineIndex' | 'metadata' | 'outcomes'>,
     private readonly indexRepairer: { isPendingBefore(slot: Slot): boolean },
     private readonly agreement: Pick<OutcomeAgreement, 'lookUp'>,
     private readonly reader: Pick<Reader, 'read'>,
@@ -382,19 +383,4 @@ export function entryOf(
   if (id !== '') entry.id = id;
   if (rejected !== undefined) entry.rejected = rejected;
   return entry;
-}
-
-/** @throws KvdError KVD_STORAGE */
-export function appliedCommandsOf(
-  { slot, firstIndex, lastIndex, skipped }: AppliedSlot,
-  batch: Uint8Array,
-): readonly EncodedCommand[] {
-  const all = decodeBatch(batch).commands.flatMap((bytes) => {
-    const entry = decodeAs(entryCodec, bytes, 'entry');
-    return 'commands' in entry ? entry.commands : [];
-  });
-  const positions = new Set(skipped);
-  const applied = positions.size === 0 ? all : all.filter((_, position) => !positions.has(position));
-  if (applied.length === lastIndex - firstIndex + 1) return applied;
-  throw new KvdError('KVD_STORAGE', `slot ${slot} of the log does not have the commands that were applied`);
 }

@@ -7,7 +7,7 @@ import type { ReplicaId } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
 import { decodeOutcome, errorOf } from '@kvd/protocol/machine';
 import type { MachineState } from '../state/machine-state.js';
-import { PeerInquiry } from '../peer-inquiry.js';
+import { PeerInquiry } from '../peers/peer-inquiry.js';
 import type { Message } from '../wire.js';
 import type { Call } from './call.js';
 
@@ -24,7 +24,7 @@ export class OutcomeFinder {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<MachineState, 'index' | 'metadata'>,
   ) {}
 
   get calls(): readonly Call<unknown>[] {

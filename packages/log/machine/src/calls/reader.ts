@@ -30,7 +30,16 @@ export class Reader {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<
+      MachineState,
+      | 'appliedThrough'
+      | 'awaitsMigration'
+      | 'isFounded'
+      | 'isRestoring'
+      | 'machineIndex'
+      | 'machineVersion'
+      | 'metadata'
+    >,
     private readonly steadyMs: () => number,
     private readonly whyNotReady: () => string,
   ) {}

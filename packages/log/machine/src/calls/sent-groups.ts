@@ -4,7 +4,7 @@
  */
 import { decodeAs, release } from '@kvd/protocol';
 import { detached, errorOf, MISSING, type Outcome } from '@kvd/protocol/machine';
-import type { Metadata } from '../state/metadata.js';
+import type { Metadata } from '../metadata/metadata.js';
 import { type OutcomeListener, outcomeOfRetry } from '../state/slot-applier.js';
 import { commandCodec, type Group } from '../wire.js';
 import type { EncodedGroup, Submission } from './group-queue.js';

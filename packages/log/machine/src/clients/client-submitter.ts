@@ -20,7 +20,7 @@ import {
   refusalOf,
 } from '@kvd/protocol/machine';
 import { at } from '../outcomes/index-set.js';
-import { PeerInquiry } from '../peer-inquiry.js';
+import { PeerInquiry } from '../peers/peer-inquiry.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import {
   CLIENT_SESSIONS_MAX,
@@ -93,7 +93,7 @@ export interface Batch {
 
 export interface ClientSubmitterDependencies {
   readonly log: LogHandle;
-  readonly state: MachineState;
+  readonly state: Pick<MachineState, 'metadata'>;
   /** Encodes the entries, in the memory of the log's pool. Their requests release them. */
   readonly writer: MsgpackWriter;
   readonly steadyMs: () => number;

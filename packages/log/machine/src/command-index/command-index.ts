@@ -28,7 +28,6 @@ import {
 } from './index-files.js';
 import { type AppliedSlot, PAGE_SLOTS, withOutcomesFrom } from './index-records.js';
 import { type IndexRange, through } from '../outcomes/index-set.js';
-import type { Head } from '../state/metadata.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { OutcomeTable, REJECTION_BYTES_MAX } from '../outcomes/outcome-runs.js';
 
@@ -39,6 +38,9 @@ const PAGE_REJECTION_BYTES = 256 * 1024;
 const FILES_WITH_CONTENTS = 4;
 /** The summaries are saved when a start would have to read this many files. */
 const UNSAVED_FILES_MAX = 16;
+
+/** A slot, and the last command through it. */
+type Position = Readonly<Record<'slot' | 'index', number>>;
 
 interface OpenPage extends Page {
   commandBytes: number;
@@ -177,7 +179,7 @@ export class CommandIndex {
   }
 
   /** The last slot and the last command that the files cover. */
-  get storedThrough(): Pick<Head, 'slot' | 'index'> {
+  get storedThrough(): Position {
     const index = this.chain.findLast(({ summary }) => summary.lastIndex > 0)?.summary.lastIndex ?? 0;
     return { slot: this.chain.at(-1)?.summary.slot ?? 0, index };
   }
@@ -192,7 +194,7 @@ export class CommandIndex {
   }
 
   /** Continues from a state that was loaded. */
-  continueFrom({ slot, index }: Pick<Head, 'slot' | 'index'>): void {
+  continueFrom({ slot, index }: Position): void {
     const lastIndexed = this.recent.pages.at(-1)?.slots.at(-1)?.lastIndex ?? this.storedThrough.index;
     if (slot > this.indexedThrough && index !== lastIndexed) this.dropRecentThrough(slot);
     this.generation += 1;

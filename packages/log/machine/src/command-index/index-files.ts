@@ -5,7 +5,6 @@
  *     mirror-commands-SLOT    the same bytes. A replica may have no peer with these pages, so each is stored twice, in different folders
  *     command-files           a summary of each file, so that a start need not read them all. It may be missing or behind
  */
-import type { ReadSource } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/protocol';
 import { type Block, damaged, decodeBlock, encodeBlockFrame, isDamage, isUnreadable } from '@kvd/storage';
@@ -13,7 +12,7 @@ import type { MachineFiles, ReadableFile } from '../ports.js';
 import { type AppliedSlot, pageCodec } from './index-records.js';
 import { numberedFiles } from '../files/numbered-files.js';
 import { UNLIMITED } from '../outcomes/outcome-runs.js';
-import { readBlockAt } from '../snapshots/snapshot-file.js';
+import { readBlockAt, withFile, writeFile } from '../files/whole-files.js';
 
 const PREFIX = 'commands-';
 const MIRROR_PREFIX = 'mirror-commands-';
@@ -84,7 +83,7 @@ export class IndexFiles {
       encodeAs(contentsCodec, { previousSlot, pages: offsets }),
     );
     const bytes = Buffer.concat([contents, ...blocks]);
-    for (const name of namesOf(slot)) await this.writeFile(name, bytes);
+    for (const name of namesOf(slot)) await writeFile(this.files, name, [bytes]);
     return contentsIn(slot, decodeBlock(contents, { damagedError: damaged }));
   }
 
@@ -118,7 +117,7 @@ export class IndexFiles {
     const intact = Buffer.concat(blocks.map(({ bytes }) => bytes));
     for (const [at, name] of namesOf(slot).entries()) {
       if (copies[at]?.equals(intact) === true) continue;
-      await this.writeFile(name, intact);
+      await writeFile(this.files, name, [intact]);
       // Release 0.8.0 writes no mirror.
       if (at === 0 || copies[at] !== null)
         this.onRepaired(`the file ${name} was damaged; it was restored from its other copy`);
@@ -150,7 +149,9 @@ export class IndexFiles {
   }
 
   writeSummaries(summaries: readonly FileSummary[]): Promise<void> {
-    return this.writeFile(SUMMARIES, encodeBlockFrame(KIND.summaries, encodeAs(summariesCodec, summaries)));
+    return writeFile(this.files, SUMMARIES, [
+      encodeBlockFrame(KIND.summaries, encodeAs(summariesCodec, summaries)),
+    ]);
   }
 
   removeSummaries(): Promise<void> {
@@ -174,39 +175,16 @@ export class IndexFiles {
   }
 
   private readBlock(name: string, position: number): Promise<Block> {
-    return this.withFile(name, (file) => blockIn(file, position));
-  }
-
-  private async withFile<T>(
-    name: string,
-    read: (file: ReadableFile) => Promise<T>,
-    source?: ReadSource,
-  ): Promise<T> {
-    const file = await this.files.open(name, source);
-    try {
-      return await read(file);
-    } finally {
-      await file.close();
-    }
+    return withFile(this.files, name, (file) => blockIn(file, position));
   }
 
   /** Reads past the page cache. Null if the file is missing or unreadable. */
   private async readFile(name: string): Promise<Buffer | null> {
     try {
-      return await this.withFile(name, (file) => file.read(0, file.size), 'disk');
+      return await withFile(this.files, name, (file) => file.read(0, file.size), 'disk');
     } catch (error) {
       if (isDamage(error)) return null;
       throw error;
-    }
-  }
-
-  private async writeFile(name: string, bytes: Buffer): Promise<void> {
-    const draft = await this.files.createDraft();
-    try {
-      await draft.append(bytes);
-      await draft.commit(name);
-    } finally {
-      await draft.discard();
     }
   }
 }

@@ -2,8 +2,7 @@
 import type { ContentHash } from '@kvd/log-core';
 import { messageOf } from '@kvd/protocol';
 import type { MachinePorts } from '../ports.js';
-import type { MachineDriver } from './machine-driver.js';
-import type { Head } from '../state/metadata.js';
+import type { MachineDriver, PreparedPosition } from './machine-driver.js';
 
 export class ContentHasher {
   private hasFailed = false;
@@ -13,8 +12,8 @@ export class ContentHasher {
     private readonly ports: Pick<MachinePorts, 'onWarning' | 'trace'>,
   ) {}
 
-  /** The machine must be at `head`. */
-  hash({ index, version, preparedVersion }: Head, isLatestSlot: boolean): ContentHash {
+  /** The machine must be at that position. */
+  hash({ index, version, preparedVersion }: PreparedPosition, isLatestSlot: boolean): ContentHash {
     // In an earlier process, a later slot may have migrated a machine with its own storage.
     if (preparedVersion > version && !isLatestSlot) return { type: 'unavailable' };
     try {

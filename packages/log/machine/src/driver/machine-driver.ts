@@ -15,7 +15,6 @@ import {
 } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { untilAborted } from '../until-aborted.js';
-import type { Head } from '../state/metadata.js';
 import { FIRST_VERSION, MigrationTable, type RecordedMigrations } from './migrations.js';
 import { RestoreFeed } from './restore-feed.js';
 
@@ -28,6 +27,9 @@ const UNKNOWN_INDEX = -1;
 const usedMachines = new WeakSet<object>();
 
 export type DriverFiles = Pick<MachineFiles, 'list' | 'createDraft' | 'remove'>;
+
+/** `preparedVersion` is the version that may directly follow the command, or 0. */
+export type PreparedPosition = StatePosition & { readonly preparedVersion: number };
 
 export interface EncodedTimer {
   readonly atMs: number;
@@ -231,7 +233,7 @@ export class MachineDriver {
    * Why it holds: a migration has no index of its own, and directly follows a snapshot that every member has
    *   (version-manager.ts). A machine without a later command may have done all, a part or nothing of it.
    */
-  isMigrationInDoubt(head: Head): boolean {
+  isMigrationInDoubt(head: PreparedPosition): boolean {
     const isPrepared = this.hasMigrations && head.preparedVersion !== 0;
     return this.index <= head.index && (isPrepared || this.mayJustHaveMigrated(head));
   }
@@ -242,7 +244,7 @@ export class MachineDriver {
   }
 
   /** True if a migration may have followed the last command. */
-  mayJustHaveMigrated({ index, version, preparedVersion }: Head): boolean {
+  mayJustHaveMigrated({ index, version, preparedVersion }: PreparedPosition): boolean {
     return this.hasMigrations && version > FIRST_VERSION && (index === 0 || preparedVersion !== 0);
   }
 

@@ -1,18 +1,12 @@
 /** A machine's table of migrations, and its comparison with what the log has recorded. */
 import { KvdError } from '@kvd/protocol';
 import type { Machine, StatePosition } from '../machine.js';
-import type { VersionChange } from '../wire.js';
 
 /** The version of an initial state. No state precedes it, so it has no migration. */
 export const FIRST_VERSION = 1;
 
 /** The migrations that ran where a version took effect. Before the capability `listed-migrations`, the log says less. */
 export type RecordedMigrations = readonly number[] | 'at-least-one' | 'unknown';
-
-export function migrationsIn(entry: VersionChange): RecordedMigrations {
-  if (entry.type === 'begin-version') return entry.migrations;
-  return entry.type === 'migrate-to-version' ? 'at-least-one' : 'unknown';
-}
 
 export interface Migration {
   readonly version: number;

@@ -2,6 +2,7 @@
 import { type Block, type BlockContent, BlockReader, damaged, encodeBlocks } from '@kvd/storage';
 import type { MachineFiles, UnsyncedFile } from '../ports.js';
 import { numberedFiles } from './numbered-files.js';
+import { withFile } from './whole-files.js';
 
 const READ_BYTES = 1024 * 1024;
 const FORMAT = {
@@ -29,10 +30,6 @@ export class JournalFiles {
     }
   }
 
-  append(kind: number, body: Uint8Array): void {
-    this.appendAll([{ kind, body }]);
-  }
-
   /** Takes one system call. */
   appendAll(blocks: readonly BlockContent[]): void {
     this.current ??= this.files.openUnsynced(this.prefix + this.fileNumber);
@@ -53,16 +50,13 @@ export class JournalFiles {
   }
 
   private async read(name: string, onBlock: (block: Block) => void): Promise<void> {
-    const file = await this.files.open(name);
     const reader = new BlockReader(FORMAT);
-    try {
+    await withFile(this.files, name, async (file) => {
       for (let position = 0; position < file.size; position += READ_BYTES)
         for (const block of reader.push(
           await file.read(position, Math.min(READ_BYTES, file.size - position)),
         ))
           onBlock(block);
-    } finally {
-      await file.close();
-    }
+    });
   }
 }

@@ -1,7 +1,7 @@
 /** The *bases* of a source, which are the states from which its slots can be applied: the initial one, its snapshots, and a backup. */
 import { KvdError } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
-import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
+import { EMPTY_HEAD, type Head, Metadata } from '../metadata/metadata.js';
 import { advance, type SlotSource } from './source.js';
 import type { StoredSnapshot } from './stored-snapshot.js';
 

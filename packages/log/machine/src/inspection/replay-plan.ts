@@ -5,7 +5,7 @@
 import type { Slot } from '@kvd/paxos';
 import { type ErrorCode, KvdError } from '@kvd/protocol';
 import type { AppliedSlot } from '../command-index/index-records.js';
-import type { Head, Metadata } from '../state/metadata.js';
+import type { Head, Metadata } from '../metadata/metadata.js';
 import { type Base, type Bases, intactMetadataOf } from './bases.js';
 import type { SkipList } from './skip.js';
 import { isHole, numberedSlots, outcomesIn, type SlotSource } from './source.js';

@@ -3,7 +3,7 @@ import { type Block, isDamage } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { readBackup } from '../recovery/backup-format.js';
-import type { Head, Metadata } from '../state/metadata.js';
+import type { Head, Metadata } from '../metadata/metadata.js';
 import { headIn, readBlocks, salvageMetadata } from '../snapshots/snapshot-file.js';
 
 export class StoredSnapshot {

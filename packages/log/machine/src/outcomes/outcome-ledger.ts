@@ -11,7 +11,7 @@
  * Persists: both tables, in the journal, which is not synced. A lost vote is an abstention, and a lost agreed outcome is
  *   requested from the peers. Only a vote that is known to differ from another outcome is synced.
  */
-import type { ApplyJournal, JournalPosition } from '../files/apply-journal.js';
+import type { ApplyJournal, JournalPosition } from './apply-journal.js';
 import { ALL, at, from, type IndexRange, IndexSet, through } from './index-set.js';
 import { MachineError } from '../driver/machine-driver.js';
 import {

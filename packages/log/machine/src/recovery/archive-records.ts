@@ -16,7 +16,7 @@ import { lackingIn, slotCodec } from '../command-index/index-records.js';
 import { ALL, type IndexRange, IndexSet, through } from '../outcomes/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
 import { numberedFiles } from '../files/numbered-files.js';
-import type { OutcomeAgreement } from '../outcomes/outcome-agreement.js';
+import type { OutcomeAgreement } from '../peers/outcome-agreement.js';
 import { type OutcomeRun, rejectionBytesOf } from '../outcomes/outcome-runs.js';
 import { entryCodec, type Response } from '../wire.js';
 import { writeFile } from '../files/whole-files.js';
@@ -40,7 +40,10 @@ export class ArchiveRecords {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<
+      MachineState,
+      'appliedThrough' | 'commands' | 'index' | 'outcomes' | 'ports' | 'queue'
+    >,
     private readonly agreement: OutcomeAgreement,
   ) {}
 

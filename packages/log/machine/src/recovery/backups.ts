@@ -45,7 +45,10 @@ export class Backups {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<
+      MachineState,
+      'appliedThrough' | 'index' | 'initial' | 'openSnapshot' | 'schedule' | 'snapshots' | 'writer'
+    >,
     private readonly reader: Reader,
     private readonly steadyMs: () => number,
   ) {}

@@ -9,8 +9,8 @@ import {
   type SlotEntry,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import type { JournalContents } from '../files/apply-journal.js';
-import type { Head } from '../state/metadata.js';
+import type { JournalContents } from '../outcomes/apply-journal.js';
+import type { Head } from '../metadata/metadata.js';
 
 export interface LogTail {
   /** The last slot that the log, the snapshot and the journal prove to be chosen. */

@@ -35,9 +35,9 @@ import { encodeAs, KvdError, PAGE_BYTES_MAX, supports, versionOf } from '@kvd/pr
 import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
-import { APPLIED_PREFIX, ApplyJournal, copyOutcomes, DISPUTED_PREFIX } from '../files/apply-journal.js';
+import { APPLIED_PREFIX, ApplyJournal, copyOutcomes, DISPUTED_PREFIX } from '../outcomes/apply-journal.js';
 import { RESTORING } from '../driver/machine-driver.js';
-import { type Head, Metadata } from '../state/metadata.js';
+import { type Head, Metadata } from '../metadata/metadata.js';
 import { numberedFiles } from '../files/numbered-files.js';
 import { withFile, writeFile } from '../files/whole-files.js';
 import { readBlocks, readMetadata, withHead } from '../snapshots/snapshot-file.js';
@@ -45,7 +45,7 @@ import { PREFIX as SNAPSHOT_PREFIX } from '../snapshots/snapshot-store.js';
 import { entryCodec } from '../wire.js';
 import { readBackup } from './backup-format.js';
 import { tailOf } from './log-tail.js';
-import { createNumberer } from './offline-applier.js';
+import { createNumberer } from '../state/offline-applier.js';
 
 const FIRST_SNAPSHOT = `${SNAPSHOT_PREFIX}1`;
 

@@ -17,11 +17,11 @@ import { withFile, writeFile } from '../files/whole-files.js';
 import { iterateUntilAborted } from '../until-aborted.js';
 import { inBlocks, MachineError } from '../driver/machine-driver.js';
 import { FIRST_VERSION } from '../driver/migrations.js';
-import { EMPTY_HEAD, Metadata } from '../state/metadata.js';
+import { EMPTY_HEAD, Metadata } from '../metadata/metadata.js';
 import { captureMetadata, checksumOfSnapshot, encodeSnapshot, readMetadata } from './snapshot-file.js';
 import type { SnapshotLoader } from './snapshot-loader.js';
 import { release, type SnapshotWriter } from './snapshot-writer.js';
-import type { StateParts } from '../state/state-parts.js';
+import type { StateParts } from './state-parts.js';
 
 export const INITIAL_SNAPSHOT = 'initial-snapshot';
 /** The state before the migration with which a new cluster begins, until the initial snapshot has the one after it. */

@@ -20,12 +20,12 @@ import {
   encodeBlockFrame,
   encodeBlocks,
   Hash64,
-  blockLengthOf,
 } from '@kvd/storage';
+import { readBlockAt } from '../files/whole-files.js';
 import type { ReadableFile } from '../ports.js';
 import { SNAPSHOT_BLOCK_BYTES_MAX } from '../wire.js';
-import { jumpsCodec } from '../state/index-jumps.js';
-import { type Head, headCodec, Metadata } from '../state/metadata.js';
+import { jumpsCodec } from '../metadata/index-jumps.js';
+import { type Head, headCodec, Metadata } from '../metadata/metadata.js';
 
 const KIND = {
   head: 1,
@@ -146,7 +146,7 @@ export async function* readBlocks(
 ): AsyncGenerator<Block & BlockPosition> {
   const verifier = new SnapshotVerifier(from.checksum);
   for (let { offset } = from; !verifier.isComplete;) {
-    const bytes = await readBlockAt(file, offset);
+    const bytes = await readBlockAt(file, offset, SNAPSHOT_BLOCK_BYTES_MAX);
     const { checksum } = verifier;
     yield { ...verifier.verify(bytes), offset, checksum };
     offset += bytes.length;
@@ -158,19 +158,6 @@ export async function checksumOfSnapshot(file: ReadableFile): Promise<number> {
   let checksum = 0;
   for await (const block of readBlocks(file)) ({ checksum } = block);
   return checksum;
-}
-
-/** Reads one block without verifying it. @throws StoreError damaged */
-export async function readBlockAt(
-  file: ReadableFile,
-  position: number,
-  bytesMax = SNAPSHOT_BLOCK_BYTES_MAX,
-): Promise<Buffer> {
-  const header = await file.read(position, BLOCK_HEADER_BYTES);
-  if (header.length < BLOCK_HEADER_BYTES) throw damaged('the file ends early');
-  const length = blockLengthOf(header);
-  if (length > bytesMax) throw damaged(`a block has the invalid length ${length}`);
-  return file.read(position, length);
 }
 
 interface StoredMetadata {

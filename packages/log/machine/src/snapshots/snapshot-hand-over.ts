@@ -5,7 +5,15 @@
  * The last call predicts the next. The snapshot waits for a bounded time, so it is taken even if no other replica can lead.
  */
 import type { LogHandle } from '@kvd/log-core';
-import type { MachineState } from '../state/machine-state.js';
+import type { Metadata } from '../metadata/metadata.js';
+import type { StateParts } from './state-parts.js';
+import type { SnapshotWriter } from './snapshot-writer.js';
+
+interface SnapshotState extends Pick<StateParts, 'appliedThrough' | 'schedule' | 'snapshots'> {
+  readonly metadata: Pick<Metadata, 'head'>;
+  readonly writer: Pick<SnapshotWriter, 'blockedMs'>;
+  readonly needsSnapshot: boolean;
+}
 
 /** A leader hands over if its last snapshot has blocked for this fraction of the election timeout. */
 const BLOCKED_FRACTION = 1 / 3;
@@ -18,7 +26,7 @@ export class SnapshotHandOver {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: SnapshotState,
   ) {}
 
   /** Called before the log asks whether a snapshot is due. */
@@ -50,8 +58,8 @@ export class SnapshotHandOver {
     const { log, state } = this;
     if (state.writer.blockedMs < BLOCKED_FRACTION * log.options.electionTimeoutMs) return false;
     // Before a change of version, all members take their snapshots at once.
-    const isUpgrading = state.durableThrough < state.metadata.head.preparedSlot;
-    const isPossible = !log.state.isTakingSnapshot && state.appliedThrough > state.durableThrough;
+    const isUpgrading = state.snapshots.slot < state.metadata.head.preparedSlot;
+    const isPossible = !log.state.isTakingSnapshot && state.appliedThrough > state.snapshots.slot;
     return !isUpgrading && isPossible && state.needsSnapshot;
   }
 }

@@ -8,8 +8,8 @@
 import { type Divergence, type Done, type SnapshotInstaller, SnapshotRefusedError } from '@kvd/log-core';
 import { asBuffer, damaged, isDamage } from '@kvd/storage';
 import type { DraftFile, ReadableFile } from '../ports.js';
-import { type Head, Metadata } from '../state/metadata.js';
-import type { ReplayBase } from '../state/replay-guard.js';
+import { type Head, Metadata } from '../metadata/metadata.js';
+import type { ReplayBase } from '../metadata/replay-guard.js';
 import {
   type BlockPosition,
   hashIn,
@@ -20,7 +20,7 @@ import {
   SnapshotVerifier,
 } from './snapshot-file.js';
 import type { SnapshotWriter } from './snapshot-writer.js';
-import type { StateParts } from '../state/state-parts.js';
+import type { StateParts } from './state-parts.js';
 
 export class SnapshotLoader {
   /** If the cleanup after an installation fails, the log tries another snapshot, which need not repair this again. */

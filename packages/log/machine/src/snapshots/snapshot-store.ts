@@ -4,7 +4,7 @@ import type { Slot } from '@kvd/paxos';
 import { KvdError, messageOf } from '@kvd/protocol';
 import { isDamage, type StoreError } from '@kvd/storage';
 import type { DraftFile, MachinePorts } from '../ports.js';
-import type { Head } from '../state/metadata.js';
+import type { Head } from '../metadata/metadata.js';
 import { numberedFiles } from '../files/numbered-files.js';
 import { readBlocks } from './snapshot-file.js';
 import type { SnapshotQueue } from './snapshot-queue.js';

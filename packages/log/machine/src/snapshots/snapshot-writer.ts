@@ -2,11 +2,11 @@
 import type { Done } from '@kvd/log-core';
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { iterateUntilAborted } from '../until-aborted.js';
-import type { JournalPosition } from '../files/apply-journal.js';
+import type { JournalPosition } from '../outcomes/apply-journal.js';
 import { inBlocks, MachineError } from '../driver/machine-driver.js';
-import type { Head, Metadata } from '../state/metadata.js';
+import type { Head, Metadata } from '../metadata/metadata.js';
 import { captureMetadata, encodeSnapshot } from './snapshot-file.js';
-import type { StateParts } from '../state/state-parts.js';
+import type { StateParts } from './state-parts.js';
 
 /** A snapshot that is not on disk yet. */
 interface CapturedSnapshot {

@@ -14,10 +14,9 @@ import type {
 } from '@kvd/log-core';
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import type { ClusterMs } from '@kvd/protocol';
-import type { SentGroups } from '../calls/sent-groups.js';
 import type { Machine } from '../machine.js';
 import type { MachineOptions, MachinePorts } from '../ports.js';
-import { ApplyJournal } from '../files/apply-journal.js';
+import { ApplyJournal } from '../outcomes/apply-journal.js';
 import type { ClientSessions } from '../deduplication/client-sessions.js';
 import { CommandIndex } from '../command-index/command-index.js';
 import { ContentHasher } from '../driver/content-hasher.js';
@@ -26,17 +25,17 @@ import { from } from '../outcomes/index-set.js';
 import { InitialSnapshot } from '../snapshots/initial-snapshot.js';
 import { type EncodedTimer, MachineDriver, MachineError } from '../driver/machine-driver.js';
 import { AgreedHash } from './agreed-hash.js';
-import { Metadata } from './metadata.js';
+import { Metadata } from '../metadata/metadata.js';
 import { OutcomeLedger } from '../outcomes/outcome-ledger.js';
-import { ReplayGuard } from './replay-guard.js';
+import { ReplayGuard } from '../metadata/replay-guard.js';
 import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
-import { SlotApplier } from './slot-applier.js';
+import { SlotApplier, type SlotApplierDependencies } from './slot-applier.js';
 import { SnapshotLoader } from '../snapshots/snapshot-loader.js';
 import { SnapshotQueue } from '../snapshots/snapshot-queue.js';
 import { type MemberRank, SnapshotSchedule } from '../snapshots/snapshot-schedule.js';
 import { SnapshotStore } from '../snapshots/snapshot-store.js';
 import { SnapshotWriter } from '../snapshots/snapshot-writer.js';
-import type { StateParts } from './state-parts.js';
+import type { StateParts } from '../snapshots/state-parts.js';
 import { StuckIndexDetector } from '../driver/stuck-index-detector.js';
 
 const APPLY_SLICE_MS = 10;
@@ -75,7 +74,7 @@ export class MachineState implements StateMachine, StateParts {
     machine: Machine,
     private readonly options: MachineOptions,
     readonly ports: MachinePorts,
-    private readonly sent: Pick<SentGroups, 'listenerOf' | 'holdingOutcomes'>,
+    private readonly sent: Pick<SlotApplierDependencies, 'listenerOf' | 'holdingOutcomes'>,
     private readonly slots: () => Pick<LogSlots, 'durableChosenThrough'>,
     readonly settleOutcomes: (index: number) => Promise<void>,
     private readonly onFailure: (error: MachineError) => void,

@@ -6,14 +6,20 @@ import { addConfiguration, type Batch, compareLeaders, decodeBatch, trimConfigur
 import { clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
 import { decodeOutcome, decodeValue, encodeOutcome, MISSING, type Outcome } from '@kvd/protocol/machine';
-import { type ClientGroup, type EncodedCommand, type Entry, entryCodec, type Group } from '../wire.js';
-import { migrationsIn } from '../driver/migrations.js';
-import type { ApplyJournal, IdOutcome } from '../files/apply-journal.js';
+import {
+  type ClientGroup,
+  type EncodedCommand,
+  type Entry,
+  entryCodec,
+  migrationsIn,
+  type Group,
+} from '../wire.js';
+import type { ApplyJournal, IdOutcome } from '../outcomes/apply-journal.js';
 import type { ClientSessions } from '../deduplication/client-sessions.js';
 import type { CommandIndex } from '../command-index/command-index.js';
 import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from '../deduplication/id-table.js';
 import type { MachineDriver } from '../driver/machine-driver.js';
-import type { Metadata } from './metadata.js';
+import type { Metadata } from '../metadata/metadata.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { type OutcomeRun, OVERHEAD_BYTES } from '../outcomes/outcome-runs.js';
 

@@ -10,14 +10,13 @@ import { type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise, contiguousThrough, nextSlot } from '@kvd/storage';
-import { appliedCommandsOf } from '../calls/entry-reader.js';
-import { createNumberer } from '../recovery/offline-applier.js';
+import { appliedCommandsOf, createNumberer } from '../state/offline-applier.js';
 import { INDEX_PAGES_MAX, type Message } from '../wire.js';
-import { type IndexPart, PageList, type SlotRange } from './command-index.js';
+import { type IndexPart, PageList, type SlotRange } from '../command-index/command-index.js';
 import type { MachineState } from '../state/machine-state.js';
-import { Metadata } from '../state/metadata.js';
+import { Metadata } from '../metadata/metadata.js';
 import { rejectionBytesOf } from '../outcomes/outcome-runs.js';
-import { PeerInquiry } from '../peer-inquiry.js';
+import { PeerInquiry } from './peer-inquiry.js';
 
 const RETRY_MS = 1_000;
 /** A search that takes this long counts as unrepaired damage. */
@@ -46,7 +45,7 @@ export class IndexRepairer {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<MachineState, 'appliedThrough' | 'commands' | 'ports' | 'sessionIdleMs'>,
     /** Gets a message while a member that is down may have the only records, and then null. */
     private readonly onUnrepaired: (message: string | null) => void,
   ) {}

@@ -10,9 +10,9 @@ import type { LogHandle } from '@kvd/log-core';
 import { majorityOf, type ReplicaId } from '@kvd/paxos';
 import { supports } from '@kvd/protocol';
 import { PeerInquiry } from './peer-inquiry.js';
-import { proposeHere } from './requests.js';
-import type { MachineState } from './state/machine-state.js';
-import type { Message } from './wire.js';
+import { proposeHere } from '../requests.js';
+import type { MachineState } from '../state/machine-state.js';
+import type { Message } from '../wire.js';
 
 /** After the first checksum, the leader waits this long for the others. A founder that is later copies the state. */
 const PATIENCE_MS = 2_000;
@@ -27,7 +27,10 @@ export class Founding {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<
+      MachineState,
+      'index' | 'initial' | 'isFounded' | 'metadata' | 'needsPeerSnapshot' | 'snapshots'
+    >,
   ) {}
 
   /** Asked only before the first command. */

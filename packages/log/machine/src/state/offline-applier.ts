@@ -1,12 +1,15 @@
 /** Applies the slots of a log that is not running: no caller waits for an outcome, and nothing is written. */
+import { decodeBatch } from '@kvd/log-core';
 import type { SlotEntry } from '@kvd/paxos';
+import { decodeAs, KvdError } from '@kvd/protocol';
+import { type EncodedCommand, entryCodec } from '../wire.js';
 import type { Machine } from '../machine.js';
-import { JournalContents } from '../files/apply-journal.js';
+import { JournalContents } from '../outcomes/apply-journal.js';
 import type { AppliedSlot } from '../command-index/index-records.js';
 import { type DriverFiles, MachineDriver } from '../driver/machine-driver.js';
-import type { Metadata } from '../state/metadata.js';
+import type { Metadata } from '../metadata/metadata.js';
 import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
-import { SlotApplier, type SlotApplierDependencies } from '../state/slot-applier.js';
+import { SlotApplier, type SlotApplierDependencies } from './slot-applier.js';
 
 /** Has every version, and is never called. */
 const ABSENT_MACHINE: Machine = {
@@ -57,4 +60,19 @@ export function createNumberer(metadata: Metadata, sessionIdleMs = SESSION_IDLE_
     applier.apply(slot, value).next();
     return latest?.slot === slot ? latest : null;
   };
+}
+
+/** @throws KvdError KVD_STORAGE */
+export function appliedCommandsOf(
+  { slot, firstIndex, lastIndex, skipped }: AppliedSlot,
+  batch: Uint8Array,
+): readonly EncodedCommand[] {
+  const all = decodeBatch(batch).commands.flatMap((bytes) => {
+    const entry = decodeAs(entryCodec, bytes, 'entry');
+    return 'commands' in entry ? entry.commands : [];
+  });
+  const positions = new Set(skipped);
+  const applied = positions.size === 0 ? all : all.filter((_, position) => !positions.has(position));
+  if (applied.length === lastIndex - firstIndex + 1) return applied;
+  throw new KvdError('KVD_STORAGE', `slot ${slot} of the log does not have the commands that were applied`);
 }

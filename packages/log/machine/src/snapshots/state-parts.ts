@@ -1,14 +1,14 @@
 /** What MachineState shares with the classes that write and load its snapshots. */
 import type { Slot } from '@kvd/paxos';
 import type { MachinePorts } from '../ports.js';
-import type { ApplyJournal } from '../files/apply-journal.js';
+import type { ApplyJournal } from '../outcomes/apply-journal.js';
 import type { CommandIndex } from '../command-index/command-index.js';
 import type { MachineDriver } from '../driver/machine-driver.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
-import type { ReplayGuard } from './replay-guard.js';
-import type { SnapshotQueue } from '../snapshots/snapshot-queue.js';
-import type { SnapshotSchedule } from '../snapshots/snapshot-schedule.js';
-import type { SnapshotStore } from '../snapshots/snapshot-store.js';
+import type { ReplayGuard } from '../metadata/replay-guard.js';
+import type { SnapshotQueue } from './snapshot-queue.js';
+import type { SnapshotSchedule } from './snapshot-schedule.js';
+import type { SnapshotStore } from './snapshot-store.js';
 
 export interface StateParts {
   readonly appliedThrough: Slot;

@@ -17,10 +17,10 @@ import { bin, type Decoded, decodeAs, encodeAs, PAGE_BYTES_MAX, record, uint } f
 import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
 import { type BlockContent, encodeBlocks } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
-import { writeFile } from './whole-files.js';
-import { JournalFiles } from './journal-files.js';
-import { ALL } from '../outcomes/index-set.js';
-import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec } from '../outcomes/outcome-runs.js';
+import { writeFile } from '../files/whole-files.js';
+import { JournalFiles } from '../files/journal-files.js';
+import { ALL } from './index-set.js';
+import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec } from './outcome-runs.js';
 
 export const APPLIED_PREFIX = 'applied-';
 export const DISPUTED_PREFIX = 'disputed-';

@@ -2,8 +2,8 @@
 import type { Slot } from '@kvd/paxos';
 import { messageOf } from '@kvd/protocol';
 import { isDamage } from '@kvd/storage';
-import { readBlocks } from '../snapshots/snapshot-file.js';
-import type { StateParts } from '../state/state-parts.js';
+import { readBlocks } from './snapshot-file.js';
+import type { StateParts } from './state-parts.js';
 
 export class FileScrubber {
   private pass: AsyncGenerator<void> | null = null;

@@ -7,7 +7,7 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { Identity, Incarnation } from '@kvd/paxos';
-import type { Message } from './wire.js';
+import type { Message } from '../wire.js';
 
 export class DivergenceReports {
   /** The tick of each member's last report. */

@@ -6,8 +6,8 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
-import type { Message } from './wire.js';
-import type { IndexRange } from './outcomes/index-set.js';
+import type { Message } from '../wire.js';
+import type { IndexRange } from '../outcomes/index-set.js';
 
 interface Progress {
   /** The member has answered for all before this. */

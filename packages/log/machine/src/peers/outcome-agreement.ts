@@ -9,11 +9,11 @@
 import type { LogHandle } from '@kvd/log-core';
 import { type Identity, majorityOf, type Member, type ReplicaId } from '@kvd/paxos';
 import type { Message } from '../wire.js';
-import { ALL, at, from, type IndexRange, IndexSet, through } from './index-set.js';
+import { ALL, at, from, type IndexRange, IndexSet, through } from '../outcomes/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
-import { OutcomeTable, rangeOf, REJECTION_BYTES_MAX } from './outcome-runs.js';
-import { type Difference, tally, type Voter } from './outcome-voting.js';
-import { PeerInquiry } from '../peer-inquiry.js';
+import { OutcomeTable, rangeOf, REJECTION_BYTES_MAX } from '../outcomes/outcome-runs.js';
+import { type Difference, tally, type Voter } from '../outcomes/outcome-voting.js';
+import { PeerInquiry } from './peer-inquiry.js';
 
 /** Snapshots, archivers and close() wait this long after a command for its outcome to be agreed. After half of it, the peers are asked. */
 const AGREEMENT_MS = 600;
@@ -57,7 +57,7 @@ export class OutcomeAgreement {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: MachineState,
+    private readonly state: Pick<MachineState, 'commands' | 'index' | 'isRestoring' | 'outcomes'>,
   ) {
     this.setContested(state.outcomes.disputedIndex);
   }
