@@ -26,6 +26,16 @@ def connect():
 connection = connect()
 
 
+def outcome_of(status, body):
+    """A proxy answers with a page of its own, which is not JSON."""
+    try:
+        return json.loads(body)
+    except ValueError:
+        if status >= 500:
+            raise http.client.HTTPException(status) from None
+        return {"status": status, "message": body.decode(errors="replace")}
+
+
 def submit(command):
     """Every attempt has the same key, so the command is applied once, whichever replicas have got it."""
     global connection
@@ -34,9 +44,9 @@ def submit(command):
         try:
             connection.request("POST", "/v1/log/commands", json.dumps(command), headers)
             response = connection.getresponse()
-            outcome = json.load(response)
-            if response.status not in (429, 503, 504):
-                return outcome
+            body = response.read()
+            if response.status not in (408, 429, 502, 503, 504):
+                return outcome_of(response.status, body)
         except ssl.SSLCertVerificationError:
             raise
         except (OSError, http.client.HTTPException):

@@ -1,9 +1,12 @@
 /** @kvd/host: what the daemon and kvd/log both need to run a log on a real machine. It knows nothing about keys. */
 export { isLoopback } from '@kvd/socket';
 export * from './start-error.js';
+export * from './admission/capacity-limiter.js';
+export * from './admission/connection-limiter.js';
 export * from './build-version.js';
 export * from './http/event-stream.js';
 export * from './http/health.js';
+export * from './http/http-server.js';
 export * from './http/respond.js';
 export * from './http/transfers.js';
 export * from './http/upgrades.js';

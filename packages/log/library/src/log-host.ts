@@ -294,7 +294,7 @@ export class LogHost<Command, Result> {
     return {
       certificates,
       protectedMode,
-      ownHostNames: new Set(ownHostNames(directory.address, options.listen)),
+      ownHostNames: ownHostNames(directory.address, options),
       replica: () => (this.#host.mesh.isStarted ? (this.replica as MachineReplica) : null),
       shipping: () => this.#shipping,
       health: () => ({ failure: this.#stopReason?.message ?? '', stopping: this.#isClosing }),
@@ -309,7 +309,7 @@ export class LogHost<Command, Result> {
     return new ClientPort({
       clients: options.clients,
       protectedMode,
-      ownHostNames: new Set(ownHostNames(directory.address, options.listen)),
+      ownHostNames: ownHostNames(directory.address, options),
       trace,
       onGarbage: (bytes) => this.#pacer.onGarbage(bytes),
       replica: () =>

@@ -46,6 +46,8 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    * cluster's CA, which gives it none of a replica's rights. It needs a port, but not `admin`. Default: no clients are served.
    */
   readonly clients?: ClientsOptions | undefined;
+  /** Further host names by which HTTP clients and `kvctl` may call this replica without TLS, such as that of a Kubernetes Service. */
+  readonly allowHost?: string | readonly string[] | undefined;
   /** Overrides the addresses of other replicas, for example to go through a proxy or a tunnel. */
   readonly dial?: Readonly<Record<number, string>> | string | undefined;
   /**

@@ -2,35 +2,31 @@
  * The port of a log. It accepts the WebSockets of peers, and tells a joining replica the cluster and its members. With
  * `admin: true`, it also serves the routes of admin/admin-api.ts, and with `clients` those of clients/client-port.ts.
  */
-import {
-  createServer,
-  type IncomingMessage,
-  type Server,
-  type ServerResponse,
-  STATUS_CODES,
-} from 'node:http';
+import { type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import {
   type BindOptions,
   bindPort,
   type Certificates,
+  ConnectionLimiter,
+  createHttpServer,
   type DiscoveredCluster,
   type HostPort,
+  HTTP_TIMEOUTS,
   listen,
   offersWebSocket,
   type Pems,
   type ProtectedMode,
   reparseWithoutUpgrade,
+  sendRawResponse,
   SERVICE_PATHS,
   TlsPort,
-  UPGRADE_OPTIONS,
   withTimeout,
 } from '@kvd/host';
 import type { Trace } from '@kvd/log-core';
 import { ERRORS } from '@kvd/protocol';
 import { LOG_CLIENT_PATH } from '@kvd/protocol/machine';
-import { setTimeout } from '@kvd/socket';
 import type { PeerMesh } from '@kvd/transport';
 import { type AdminPorts, isAdminRequest, serveAdminRequest } from './admin/admin-api.js';
 import { CLIENT_SOCKETS_MAX } from './clients/admission.js';
@@ -40,9 +36,6 @@ import { isClientRequest } from './clients/http-routes.js';
 import { PipelinedRequests } from './pipelined-requests.js';
 
 const PATHS = SERVICE_PATHS['kvd/log'];
-const HANDSHAKE_MS = 5_000;
-/** Longer than proxies keep an idle connection. A request that crosses its closing would have an unknown outcome. */
-const CLIENT_IDLE_MS = 75_000;
 /** The file descriptors are the application's too. */
 const CONNECTIONS_MAX = 512;
 /** How long the other end has to close its connection. */
@@ -85,20 +78,24 @@ export class PeerPort {
   readonly #options: PeerPortOptions;
   readonly #server: Server;
   readonly #tls: TlsPort | null;
+  /** Evicts the oldest of the connections that have sent no request, so that those cannot lock out a peer. */
+  readonly #connections: ConnectionLimiter;
   readonly #pipelined = new PipelinedRequests();
   readonly #sockets = new Set<Socket>();
 
   constructor(options: PeerPortOptions) {
     this.#options = options;
     const { certificates, trace } = options;
-    this.#server = createServer({
-      ...UPGRADE_OPTIONS,
-      noDelay: true,
-      requestTimeout: HANDSHAKE_MS,
-      ...(options.clients !== null && { keepAliveTimeout: CLIENT_IDLE_MS }),
-      connectionsCheckingInterval: HANDSHAKE_MS,
+    this.#server = createHttpServer(HTTP_TIMEOUTS, (socket, [status, , code, message]) => {
+      // The client would mistake the error for the response to an earlier request, which may have been executed.
+      if (this.#pipelined.awaitsResponse(socket)) socket.destroy();
+      else respond(socket, status, { code, message });
     });
-    this.#server.maxConnections = CONNECTIONS_MAX + (options.clients === null ? 0 : CLIENT_SOCKETS_MAX);
+    // Half of them may still be without a request.
+    this.#connections = new ConnectionLimiter(
+      options.clients === null ? CONNECTIONS_MAX : CONNECTIONS_MAX + 2 * CLIENT_SOCKETS_MAX,
+    );
+    this.#server.maxConnections = this.#connections.acceptedMax;
     this.#server.on('request', (request, response) =>
       this.#pipelined.whenFirst(request, response, () => this.#onRequest(request, response)),
     );
@@ -108,13 +105,14 @@ export class PeerPort {
         ? null
         : new TlsPort({
             certificates,
-            handshakeMs: HANDSHAKE_MS,
+            handshakeMs: HTTP_TIMEOUTS.headersMs,
             log: (level, event, fields) => trace.event(level, event, fields),
             refuse: (socket, message) => respond(socket, 400, { message }),
           });
     this.#tls?.attachTo(this.#server);
     options.protectedMode.attachTo(this.#server);
     this.#server.on('connection', (socket: Socket) => {
+      this.#connections.add(socket);
       this.#sockets.add(socket);
       socket.once('close', () => this.#sockets.delete(socket));
     });
@@ -142,6 +140,8 @@ export class PeerPort {
 
   #onRequest(request: IncomingMessage, response: ServerResponse): void {
     const { admin, clients } = this.#options;
+    // Clients have a limit of their own, and any other connection ends with its response.
+    this.#connections.protect(request.socket);
     if (clients !== null && isClientRequest(request)) return void clients.serve(request, response, this.#tls);
     if (admin !== null && isAdminRequest(request))
       return void serveAdminRequest(admin, this.#tls, request, response);
@@ -159,6 +159,7 @@ export class PeerPort {
 
   #onUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     if (!offersWebSocket(request)) return reparseWithoutUpgrade(this.#server, request, socket, head);
+    this.#connections.protect(request.socket);
     if (request.url === LOG_CLIENT_PATH) return this.#upgradeClient(request, socket, head);
     // Only browsers send an origin. A web page must not reach a replica on the visitor's machine or network.
     if (request.url !== PATHS.peer || request.headers.origin !== undefined)
@@ -180,17 +181,12 @@ export class PeerPort {
   }
 }
 
-/** Sends the only response of a connection. */
+/** Sends the last response of a connection. */
 function respond(socket: Duplex, status: number, fields: object): void {
-  if (!socket.writable) return;
-  const body = JSON.stringify({ service: 'kvd/log', ...fields });
-  const head = [
-    `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
-    'Content-Type: application/json',
-    `Content-Length: ${Buffer.byteLength(body)}`,
-    'Connection: close',
-  ];
-  socket.on('error', () => socket.destroy());
-  socket.end([...head, '', body].join('\r\n'));
-  setTimeout(() => socket.destroy(), CLOSE_MS).unref();
+  sendRawResponse(
+    socket,
+    status,
+    STATUS_CODES[status] ?? '',
+    JSON.stringify({ service: 'kvd/log', ...fields }),
+  );
 }

@@ -4,9 +4,10 @@
  */
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { INTERNAL_TOKEN } from '@kvd/store-protocol';
+import { ConnectionLimiter } from '@kvd/host';
 import { type Test, test } from 'tap';
-import { ConnectionLimiter } from '../src/flow-control/connection-limiter.js';
+
+const REPLICA = Symbol('replica');
 
 async function listen(server: Server): Promise<number> {
   server.listen(0, '127.0.0.1');
@@ -31,10 +32,11 @@ async function portWith(t: Test, max: number, unauthenticatedMax?: number) {
     for (const socket of accepted) socket.destroy();
     server.close();
   });
-  const open = async (token?: string): Promise<Socket> => {
+  const open = async (token?: string | typeof REPLICA): Promise<Socket> => {
     const socket = connect(port, '127.0.0.1');
     await Promise.all([once(socket, 'connect'), once(server, 'connection')]);
-    if (token !== undefined) connections.markAuthenticated(accepted.at(-1) as Socket, token);
+    if (token === REPLICA) connections.protect(accepted.at(-1) as Socket);
+    else if (token !== undefined) connections.markAuthenticated(accepted.at(-1) as Socket, token);
     return socket;
   };
   return { connections, ended, open };
@@ -69,7 +71,7 @@ test('other tokens and replicas can still connect when one token has reached the
   const many: Socket[] = [];
   for (let i = 0; i < 40; i += 1) many.push(await open('many'));
   t.equal(ended.count, 0);
-  const others = [await open('few'), await open(INTERNAL_TOKEN)];
+  const others = [await open('few'), await open(REPLICA)];
   for (let i = 0; i < 40; i += 1) await open('many');
   t.equal(ended.count, 42);
   t.equal(connections.unauthenticatedCount, 0);

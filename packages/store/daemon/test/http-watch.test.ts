@@ -237,8 +237,18 @@ test('a watch that the replica refuses returns an ordinary HTTP error with the r
     t.equal(reply.status, status);
     t.strictSame(reply.json(), { code, message: 'why', resumeRevision: 9 });
     t.equal(reply.headers['retry-after'], status === 429 || status === 503 ? '1' : undefined);
+    const headers = { Accept: 'text/event-stream', 'Last-Event-ID': '' };
+    const { response, text, hasEnded } = await open(t, port, '/v1/watch', headers);
+    await until('the end', hasEnded);
+    if (reply.headers['retry-after'] === undefined) t.equal(response.statusCode, status);
+    else
+      t.match(
+        [response.statusCode, eventsOf(text())],
+        [200, [{ type: 'ended', data: { code } }]],
+        'for an EventSource',
+      );
   }
-  await until('all are forgotten', () => gone.length === 4);
+  await until('all are forgotten', () => gone.length === 8);
 });
 
 test('a client that disconnects has its watch removed, which frees capacity for another', async (t) => {

@@ -410,6 +410,16 @@ test('a slow or idle client is disconnected', async (t) => {
   t.equal(server.activeRequests, 0);
 });
 
+test('a connection may be opened ahead of its first request', async (t) => {
+  const { port } = await serve(t, { headersMs: 100, requestMs: 200, checkMs: 20 });
+  const [ahead, slow] = [raw(port, ''), raw(port, '')];
+  await raw(port, 'GET /').closed;
+  ahead.socket.write('GET /livez HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n');
+  t.match(await ahead.closed, /^HTTP\/1.1 200 /);
+  slow.socket.write('GET /');
+  t.match(await slow.closed, /^HTTP\/1.1 408 /, 'the time limits still apply');
+});
+
 test('non-HTTP bytes and oversized headers are rejected, and the server keeps running', async (t) => {
   const { port } = await serve(t);
   t.match(await raw(port, '\x00\x01\x02garbage\r\n\r\n').closed, /^HTTP\/1.1 400 .*KVD_BAD_REQUEST/s);

@@ -46,7 +46,7 @@ export function errorJsonResponse(
   headers: Headers = {},
 ): HttpResponse {
   const status = ERRORS[code].httpStatus;
-  const retry: Record<string, string> = status === 429 || status === 503 ? { 'Retry-After': '1' } : {};
+  const retry: Record<string, string> = isRetryable(status) ? { 'Retry-After': '1' } : {};
   return jsonResponse(
     status,
     { code, message: message.slice(0, MESSAGE_TEXT_BYTES_MAX), ...fields },
@@ -54,12 +54,23 @@ export function errorJsonResponse(
   );
 }
 
+const isRetryable = (status: number): boolean => status === 429 || status === 503;
+
+const isFromEventSource = ({ method, headers }: IncomingMessage): boolean =>
+  method === 'GET' && headers.accept === 'text/event-stream';
+
+/** An EventSource closes for good at any status but 200. After a stream that has ended, it reconnects. */
+function asEndedStream({ body }: HttpResponse): HttpResponse {
+  const data = Buffer.from(body).toString().trimEnd();
+  return {
+    status: 200,
+    headers: { 'Content-Type': 'text/event-stream' },
+    body: `retry: 1000\nevent: ended\ndata: ${data}\n\n`,
+  };
+}
+
 /** Sends a complete response. If another response has already begun, aborts the connection instead. */
-export function sendResponse(
-  request: IncomingMessage,
-  response: ServerResponse,
-  httpResponse: HttpResponse,
-): void {
+export function sendResponse(request: IncomingMessage, response: ServerResponse, given: HttpResponse): void {
   if (response.destroyed || response.headersSent) {
     // An HTTP/1.0 client would mistake an orderly close for the end of the response, so send a TCP reset. With TLS the
     // client can tell an abort from an orderly close anyway, and a TLS socket cannot be reset.
@@ -68,6 +79,7 @@ export function sendResponse(
     else response.destroy();
     return;
   }
+  const httpResponse = isRetryable(given.status) && isFromEventSource(request) ? asEndedStream(given) : given;
   // A string body is not converted to bytes, because Node then sends it in one write with the headers.
   const { body } = httpResponse;
   const length = typeof body === 'string' ? Buffer.byteLength(body) : body.length;

@@ -10,7 +10,8 @@ import type { IncomingMessage } from 'node:http';
 import { isIPv4 } from 'node:net';
 import { hostname } from 'node:os';
 import { TLSSocket } from 'node:tls';
-import { type HostPort, parseAddress } from '../options/addresses.js';
+import { parseAddress } from '../options/addresses.js';
+import type { HostOptions } from '../options/host-options.js';
 
 /**
  * The paths that a program may call by any host name. Probes and metrics reveal no keys or values, and a supervisor
@@ -18,6 +19,8 @@ import { type HostPort, parseAddress } from '../options/addresses.js';
  * sending `Origin`.
  */
 const ANY_HOST_PATHS = new Set(['/livez', '/readyz', '/healthz', '/health', '/metrics', '/peer', '/client']);
+
+const HOST_NAME = /^[a-z0-9_]([a-z0-9_.-]*[a-z0-9_])?$/;
 
 /** Where a request comes from. A header that was not sent is undefined. */
 export interface RequestSource {
@@ -41,9 +44,13 @@ export function isFromBrowser({ origin, site }: RequestSource): boolean {
   return origin !== undefined || site !== undefined;
 }
 
-/** The names of the replica that advertises `address`, normalized by hostIn(). */
-export function ownHostNames(address: string, listen: HostPort | null): string[] {
-  return [parseAddress(address).host, listen?.host ?? '', hostname()].flatMap((host) => hostIn(host) ?? []);
+/** The names by which the replica that advertises `address` may be called, normalized by hostIn(). */
+export function ownHostNames(
+  address: string,
+  { listen, allowHosts }: Pick<HostOptions, 'listen' | 'allowHosts'>,
+): ReadonlySet<string> {
+  const hosts = [parseAddress(address).host, listen?.host ?? '', hostname(), ...allowHosts];
+  return new Set(hosts.flatMap((host) => hostIn(host) ?? []));
 }
 
 /**
@@ -80,4 +87,12 @@ export function hostRefusalOf(
 export function hostIn(text: string): string | null {
   if (/[\s/?#@\\]/.test(text) || !URL.canParse(`http://${text}/`)) return null;
   return new URL(`http://${text}/`).hostname.replace(/\.$/, '');
+}
+
+/** @throws Error when `text` is not the name of a host */
+export function parseHostName(text: string): string {
+  const host = text.includes(':') ? null : hostIn(text);
+  if (host === null || !HOST_NAME.test(host))
+    throw new Error(`"${text}" is not a plain host name such as kvd.example.com`);
+  return host;
 }

@@ -52,6 +52,7 @@ export function toHostOptions(
     listen,
     address,
     dialOverrides: values.dial ?? [],
+    allowHosts: required(values, 'allow-host'),
     witness: witnessOf(values, peers, id),
     dataDirectory: withoutDetours(required(values, 'data')),
     tls: tlsOf(values, nameOf),

@@ -10,10 +10,18 @@ import {
   REPLICA_ID_MAX,
   unreachableReasonOf,
 } from './addresses.js';
+import { parseHostName } from '../http/web-pages.js';
 import { parseClientNames } from '../tls/client-names.js';
 import { parsePeerNames } from '../tls/peer-names.js';
 import { expandHome } from './home-path.js';
-import { integerOption, parsedOption, booleanOption, choiceOption, type OptionSpec } from './option-spec.js';
+import {
+  integerOption,
+  listOption,
+  parsedOption,
+  booleanOption,
+  choiceOption,
+  type OptionSpec,
+} from './option-spec.js';
 
 export const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
 
@@ -90,6 +98,11 @@ export const HOST_OPTION_TABLE = {
     'override the addresses used to connect to these replicas, ID=HOST:PORT,…, e.g. for a proxy or a tunnel',
     'a list ID=HOST:PORT,…',
     reachable(parseDial, addressesOfAll),
+  ),
+  'allow-host': listOption(
+    'also accept requests without TLS whose Host header has this name; may be repeated',
+    'the name of a host',
+    parseHostName,
   ),
   'tls-cert': file('enable TLS with the certificate in this PEM file'),
   'tls-key': file('use the private key in this PEM file'),

@@ -28,6 +28,8 @@ export interface HostOptions {
   readonly address: string | null;
   /** Addresses of other replicas that override those in the log. */
   readonly dialOverrides: readonly PeerAddress[];
+  /** Host names accepted in the `Host` header of requests without TLS, in addition to the replica's own. */
+  readonly allowHosts: readonly string[];
   /** Whether this replica is a witness, which votes but stores no state. Null means as stored in the data directory. */
   readonly witness: boolean | null;
   readonly dataDirectory: string;

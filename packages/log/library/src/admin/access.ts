@@ -56,6 +56,8 @@ export function checkAccess(
     );
 }
 
+export const howToAllowHost = (name: string): string => `to use it, open the log with allowHost: '${name}'`;
+
 function refuseWebPage(request: IncomingMessage, caller: Caller, { ownHostNames }: AccessRules): void {
   const source = requestSourceOf(request);
   // The port serves no page. `none` means that the user has typed the address, which is enough for monitoring.
@@ -63,11 +65,6 @@ function refuseWebPage(request: IncomingMessage, caller: Caller, { ownHostNames 
   if (isFromBrowser(source) && (caller === 'peer' || !isTypedByUser))
     throw new KvdError('KVD_FORBIDDEN', 'web pages may not use a replica of kvd/log');
   if (caller !== 'peer') return;
-  const refusal = hostRefusalOf(
-    source,
-    pathOf(request),
-    ownHostNames,
-    () => 'without TLS, call kvd/log by its advertised host or its IP address',
-  );
+  const refusal = hostRefusalOf(source, pathOf(request), ownHostNames, howToAllowHost);
   if (refusal !== null) throw new KvdError('KVD_FORBIDDEN', refusal);
 }

@@ -2,14 +2,14 @@
  * The limits on what clients may hold at one replica. Beyond a limit, a reserve remains for the callers that hold little
  * (capacity-reserve.ts), so one caller cannot lock out the others. A caller is the name in a certificate, or else an IP address.
  */
-import { hasCapacityFor, KvdError, UsageByOwner, withReserve } from '@kvd/protocol';
+import { CapacityLimiter } from '@kvd/host';
+import { KvdError, withReserve } from '@kvd/protocol';
 import { TransferBudget } from '@kvd/socket';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
 const CONNECTIONS_MAX = 1_000;
-/** What the port must allow in addition to the connections of peers. */
 export const CLIENT_SOCKETS_MAX = withReserve(CONNECTIONS_MAX);
 const READERS_MAX = 256;
 const TRANSFER_BYTES_MAX = 256 * MIB;
@@ -22,25 +22,19 @@ export const CONNECTION_CALLS_MAX = CONNECTION_PENDING_BYTES_MAX / CALL_OVERHEAD
 /** An idle connection may always make a request of this size, whatever the others of its caller hold. */
 const SMALL_REQUEST_BYTES = 4 * KIB;
 
-/** Something of which there is a limited amount. */
-export class SharedLimit {
-  total = 0;
-  private readonly usage = new UsageByOwner();
-
+/** A limit that refuses at once. */
+class SharedLimit extends CapacityLimiter {
   constructor(
-    private readonly max: number,
+    max: number,
     private readonly what: string,
-  ) {}
+  ) {
+    super(max);
+  }
 
   /** @throws KvdError KVD_OVERLOADED */
   check(owner: string): void {
-    if (!hasCapacityFor(this.usage.get(owner), this.total, this.max))
+    if (!this.hasCapacity(owner))
       throw new KvdError('KVD_OVERLOADED', `this replica has too many ${this.what} (limit: ${this.max})`);
-  }
-
-  add(owner: string, amount: number): void {
-    this.total += amount;
-    this.usage.add(owner, amount);
   }
 }
 

@@ -22,6 +22,7 @@ import { CLIENT_FRAME_BYTES_MAX, KvdError, PROTOCOL_VERSION, type Welcome } from
 import { encodeLogWelcome } from '@kvd/protocol/machine';
 import { CLOSE, LivenessCheck, serverOptions, WebSocketServer } from '@kvd/socket';
 import { LogLimiter } from '@kvd/transport';
+import { howToAllowHost } from '../admin/access.js';
 import { pathOf } from '../admin/request.js';
 import { ConnectionQuota } from './admission.js';
 import { CallbackFailures } from './callback-failures.js';
@@ -183,8 +184,7 @@ export class ClientPort implements ConnectionHost {
       throw new KvdError('KVD_FORBIDDEN', 'web pages may not use a replica of kvd/log');
     // A page cannot open a WebSocket without sending `Origin`, so any host name will do for one.
     if (offersWebSocket(request)) return;
-    const remedy = (): string => 'without TLS, call kvd/log by its advertised host or its IP address';
-    const refusal = hostRefusalOf(source, pathOf(request), this.#options.ownHostNames, remedy);
+    const refusal = hostRefusalOf(source, pathOf(request), this.#options.ownHostNames, howToAllowHost);
     if (refusal !== null) throw new KvdError('KVD_FORBIDDEN', refusal);
   }
 }

@@ -227,7 +227,7 @@ function eventOf(entry: UncertainLogEntry): readonly [string, number] {
   return [text, Buffer.byteLength(text)];
 }
 
-/** A client that reconnects repeats its URL, and reports in Last-Event-ID how far it got. */
+/** A client that reconnects repeats its URL, and reports in Last-Event-ID how far it got. Some send an empty id until they have one. */
 function cursorOptionsOf(request: IncomingMessage): CursorOptions {
   const parameters = parametersOf(request, ['from', 'follow', 'unknown_outcomes']);
   const flag = (name: string, fallback: boolean): boolean => {
@@ -235,10 +235,10 @@ function cursorOptionsOf(request: IncomingMessage): CursorOptions {
     if (text === 'true' || text === 'false') return text === 'true';
     throw new KvdError('KVD_BAD_REQUEST', `${name} must be true or false`);
   };
-  const [from, lastId] = [parameters.get('from'), request.headers['last-event-id']];
+  const [from, lastId] = [parameters.get('from'), request.headers['last-event-id'] ?? ''];
   const first = from === null ? undefined : indexIn(from, 'from', 1);
   return {
-    from: lastId === undefined ? first : indexIn(String(lastId), 'Last-Event-ID', 0) + 1,
+    from: lastId === '' ? first : indexIn(String(lastId), 'Last-Event-ID', 0) + 1,
     follow: flag('follow', true),
     unknownOutcomes: flag('unknown_outcomes', false),
   };

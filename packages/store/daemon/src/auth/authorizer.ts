@@ -26,8 +26,7 @@ import {
   type Response,
   type TokenId,
 } from '@kvd/store-protocol';
-import { type ProtectedMode, type Sender, withTimeout } from '@kvd/host';
-import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
+import { CapacityLimiter, type ProtectedMode, type Sender, withTimeout } from '@kvd/host';
 
 interface AuthorizerPorts {
   readonly isWitness: boolean;

@@ -2,13 +2,13 @@
  * Wires up what all listeners share: the origin check (against CSRF and DNS rebinding), connection limits,
  * authorization and the audit log of reads.
  */
+import { ConnectionLimiter } from '@kvd/host';
 import type { Replica } from '@kvd/store-service';
 import { TransferBudget } from '@kvd/socket';
 import { LogLimiter } from '@kvd/transport';
 import { WHO_AM_I } from '../auth/auth-requests.js';
 import { Authorizer } from '../auth/authorizer.js';
 import { ReadAuditLog } from '../auth/read-audit-log.js';
-import { ConnectionLimiter } from '../flow-control/connection-limiter.js';
 import { connectionLimitFor, openFilesMax } from '../flow-control/open-files.js';
 import { DEFAULT_HTTP_LIMITS, TRANSFER_BYTES_MAX } from '../http/http-limits.js';
 import { createOriginRules, type OriginRules } from '../http/origin-check.js';

@@ -2,7 +2,6 @@
 import { Socket } from 'node:net';
 import { checkTablesInChild } from '@kvd/data-directory';
 import { ReplicaHost, systemClock } from '@kvd/host';
-import { INTERNAL_TOKEN } from '@kvd/store-protocol';
 import type { Replica } from '@kvd/store-service';
 import type { ConnectionGate } from '@kvd/transport';
 import { withLinkDelays } from '../faults/link-delays.js';
@@ -32,7 +31,7 @@ export function createHost(
     wrapHandler: (handler) => withLinkDelays(handler, localCluster, options.id, log),
     // Keeps the connection limiter from evicting a peer's connection as unauthenticated.
     onAuthenticated: (socket) => {
-      if (socket instanceof Socket) later().access.connections.markAuthenticated(socket, INTERNAL_TOKEN);
+      if (socket instanceof Socket) later().access.connections.protect(socket);
     },
     observer: {
       onLogWriteStart: () => meters.load.onWriteStart(),

@@ -15,13 +15,14 @@ import type { KeysHash, KeysHashQuery, KvState } from '@kvd/state';
 import { LogLimiter } from '@kvd/transport';
 import {
   bindPort,
-  type HostPort,
-  freeBytes,
   type Certificates,
+  type ConnectionLimiter,
+  DirectorySize,
+  freeBytes,
+  type HostPort,
   type Pems,
   type ProtectedMode,
   TlsPort,
-  DirectorySize,
 } from '@kvd/host';
 import type { Authorizer } from '../auth/authorizer.js';
 import { certificateTokenOf } from '../auth/identity.js';
@@ -30,7 +31,6 @@ import { LOGIN_PREFIX } from '../auth/login-tokens.js';
 import { LoginManager } from '../auth/logins.js';
 import type { PasswordClient } from '../auth/password-queue.js';
 import type { ReadAuditLog } from '../auth/read-audit-log.js';
-import type { ConnectionLimiter } from '../flow-control/connection-limiter.js';
 import { enforceOriginCheck, type OriginRules } from '../http/origin-check.js';
 import { sendRawError } from '../http/refuse.js';
 import { SocketBytes } from '../metrics/socket-bytes.js';

@@ -1,9 +1,9 @@
 /**
  * A concurrency limiter (weighted semaphore). When it is full, requests wait in FIFO order, up to a timeout. Clients
- * (auth tokens) that use little of the capacity may still draw on a small reserve (capacity-limiter.ts).
+ * (auth tokens) that use little of the capacity may still draw on a small reserve (CapacityLimiter).
  */
+import { CapacityLimiter } from '@kvd/host';
 import { KvdError, type TokenId } from '@kvd/store-protocol';
-import { CapacityLimiter } from './capacity-limiter.js';
 
 interface GateWaiter {
   readonly token: TokenId;

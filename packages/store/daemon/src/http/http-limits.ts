@@ -1,9 +1,10 @@
 /** The limits of the HTTP server on connections, requests and their duration. */
+import { HTTP_TIMEOUTS, type HttpTimeouts } from '@kvd/host';
 
 /** The TransferBudget of the port, for HTTP and WebSockets together. */
 export const TRANSFER_BYTES_MAX = 512 * 1024 * 1024;
 
-export interface HttpLimits {
+export interface HttpLimits extends HttpTimeouts {
   /** Open connections, WebSockets included. */
   readonly connections: number;
   /** Concurrent HTTP requests. Further ones get 429. */
@@ -21,14 +22,6 @@ export interface HttpLimits {
    */
   readonly listings: number;
   readonly listingWaitMs: number;
-  /** The time limit from the first byte to the end of the headers. */
-  readonly headersMs: number;
-  /** The time limit from the first byte to the end of the body. */
-  readonly requestMs: number;
-  /** The idle timeout of a keep-alive connection. */
-  readonly idleMs: number;
-  /** How often headersMs and requestMs are checked. */
-  readonly checkMs: number;
 }
 
 export const DEFAULT_HTTP_LIMITS: HttpLimits = {
@@ -38,8 +31,5 @@ export const DEFAULT_HTTP_LIMITS: HttpLimits = {
   pendingTotal: 10_000,
   listings: 64,
   listingWaitMs: 10_000,
-  headersMs: 10_000,
-  requestMs: 60_000,
-  idleMs: 75_000,
-  checkMs: 1_000,
+  ...HTTP_TIMEOUTS,
 };

@@ -10,38 +10,33 @@
  * own. A "refusal" is the reason for rejecting a request; null means that the request is allowed. An Exchange is one
  * request with its response, until the response is sent or the connection closes.
  */
-import {
-  createServer,
-  type IncomingMessage,
-  type Server,
-  type ServerOptions,
-  type ServerResponse,
-} from 'node:http';
+import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { ANY_TOKEN, KvdError, messageOf, type TokenId } from '@kvd/store-protocol';
 import type { Trace } from '@kvd/store-service';
 import {
+  CapacityLimiter,
   type Certificates,
+  type ConnectionLimiter,
+  createHttpServer,
   type HostPort,
   listen,
   offersWebSocket,
   type Pems,
+  type RawHttpError,
   reparseWithoutUpgrade,
   sendResponse,
   TlsPort,
-  UPGRADE_OPTIONS,
 } from '@kvd/host';
 import { tokenOf } from '../auth/identity.js';
-import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
 import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
-import type { ConnectionLimiter } from '../flow-control/connection-limiter.js';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 import type { Fields } from '../logging/fields.js';
 import { RefusalLog } from '../logging/refusal-log.js';
 import { DEFAULT_HTTP_LIMITS, type HttpLimits } from './http-limits.js';
 import { enforceOriginCheck, type OriginRules, webSocketOriginRefusalOf } from './origin-check.js';
-import { malformedHttpError, type RawHttpError, sendRawError, refusePlaintext } from './refuse.js';
+import { sendRawError, refusePlaintext } from './refuse.js';
 import { allFinished, Exchange, RequestPipeline } from './request-pipeline.js';
 import { exceptionResponse } from './respond.js';
 import type { RouteTargets } from './route.js';
@@ -111,16 +106,9 @@ export class HttpServer {
       limits.listingWaitMs,
       `too many concurrent scans and history reads (limit: ${limits.listings})`,
     );
-    const options: ServerOptions & { shouldUpgradeCallback?: (request: IncomingMessage) => boolean } = {
+    this.#server = createHttpServer(limits, (socket, error) => this.#refuseBadHttp(socket, error), {
       maxHeaderSize: HEADER_BYTES_MAX,
-      headersTimeout: limits.headersMs,
-      requestTimeout: limits.requestMs,
-      keepAliveTimeout: limits.idleMs,
-      connectionsCheckingInterval: limits.checkMs,
-      noDelay: true,
-      ...UPGRADE_OPTIONS,
-    };
-    this.#server = createServer(options);
+    });
     this.#server.maxConnections = limits.connections;
     this.#server.on('connection', (socket: Socket) => this.#onConnection(socket));
     this.#server.on('drop', () => this.#onDrop());
@@ -128,7 +116,6 @@ export class HttpServer {
     this.#server.on('request', (request, response) => void this.#handle(request, response, false));
     this.#server.on('checkContinue', (request, response) => void this.#handle(request, response, true));
     this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
-    this.#server.on('clientError', (error, socket) => this.#refuseBadHttp(error, socket as Socket));
     this.#tls = this.#createTls(ports.certificates ?? null);
     this.#tls?.attachTo(this.#server);
     ports.targets.protectedMode.attachTo(this.#server);
@@ -202,12 +189,9 @@ export class HttpServer {
    * connection is closed without a response: the client would mistake the error for the response to that request, which
    * may have been executed.
    */
-  #refuseBadHttp(error: NodeJS.ErrnoException, socket: Socket): void {
-    if (error.code === 'ECONNRESET' || !socket.writable || this.#pipelines.get(socket)?.hasPendingResponse) {
-      socket.destroy();
-      return;
-    }
-    sendRawError(socket, malformedHttpError(error));
+  #refuseBadHttp(socket: Socket, error: RawHttpError): void {
+    if (this.#pipelines.get(socket)?.hasPendingResponse) socket.destroy();
+    else sendRawError(socket, error);
   }
 
   /** Logs refused connections only now and then, because there may be many. */

@@ -17,7 +17,7 @@ import {
   type RequestSource,
   requestSourceOf,
 } from '@kvd/host';
-import { originIn } from '../options/host-names.js';
+import { originIn } from '../options/origins.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 
 export interface OriginRules {
@@ -77,15 +77,14 @@ const PREFLIGHT_SECONDS = 600;
 
 /** @param members returns the current addresses of all members */
 export function createOriginRules(
-  { listen, allowHosts, allowOrigins }: Pick<KvdOptions, 'listen' | 'allowHosts' | 'allowOrigins'>,
+  options: Pick<KvdOptions, 'listen' | 'allowHosts' | 'allowOrigins'>,
   address: string,
   members: () => readonly string[] = () => [],
   scheme: 'http' | 'https' = 'http',
 ): OriginRules {
-  const hosts = [...ownHostNames(address, listen), ...allowHosts];
   const isMemberOrigin = (origin: string): boolean =>
     members().some((member) => originsOf(scheme, member).includes(origin));
-  return { hosts: new Set(hosts), origins: new Set(allowOrigins), isMemberOrigin };
+  return { hosts: ownHostNames(address, options), origins: new Set(options.allowOrigins), isMemberOrigin };
 }
 
 /** The origins of the pages that the member at `address` serves. A loopback address also counts as `localhost`. */

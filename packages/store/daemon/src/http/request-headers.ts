@@ -37,9 +37,14 @@ export function parseHeaders(request: IncomingMessage, declared: Properties = {}
     idempotencyKey: read('Idempotency-Key', parseBytes),
     principal: read('Kvd-Principal', parseText) ?? '',
     reason: read('Kvd-Reason', parseText) ?? '',
-    lastEventId: read('Last-Event-ID', parseInteger),
+    lastEventId: read('Last-Event-ID', parseEventId),
     trace: declared['traceparent'] && parseTraceContext(headers['traceparent'], headers['tracestate']),
   };
+}
+
+/** Some clients send an empty id until they have got one. */
+function parseEventId(name: string, value: string, schema: Schema): number | undefined {
+  return value === '' ? undefined : parseInteger(name, value, schema);
 }
 
 function parseBytes(name: string, value: string, { minLength = 0, maxLength }: Schema): Buffer {

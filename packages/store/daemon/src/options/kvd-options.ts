@@ -23,8 +23,6 @@ export interface EtcdOptions {
 export interface KvdOptions extends HostOptions {
   /** Where to serve the etcd API, or null if it is disabled. */
   readonly etcd: EtcdOptions | null;
-  /** Host names accepted in the `Host` header of requests over loopback, in addition to the replica's own. */
-  readonly allowHosts: readonly string[];
   /** Origins whose web pages may send requests to this replica (CORS). */
   readonly allowOrigins: readonly string[];
   /** Whether a member that lost its disk becomes a voter again automatically, or only by `kvctl member readmit`. */

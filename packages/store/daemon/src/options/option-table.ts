@@ -17,7 +17,7 @@ import {
   HOST_OPTION_TABLE,
   type HostOptionName,
 } from '@kvd/host';
-import { parseHostName, parseOrigin } from './host-names.js';
+import { parseOrigin } from './origins.js';
 import { DAY_MS, MIB } from './units.js';
 import * as v from 'valibot';
 
@@ -53,12 +53,7 @@ export const OPTION_TABLE = {
   ...hostOptions('id', 'data', 'peers', 'join', 'listen', 'advertise'),
   etcd: parsedOption('also serve the etcd v3 API on this HOST:PORT', 'HOST:PORT', parseAddress),
   'etcd-advertise': advertisedOption('advertise this HOST:PORT to clients of the etcd API', '--etcd'),
-  ...hostOptions('dial'),
-  'allow-host': listOption(
-    'also accept requests without TLS whose Host header has this name; may be repeated',
-    'the name of a host',
-    parseHostName,
-  ),
+  ...hostOptions('dial', 'allow-host'),
   'allow-origin': listOption(
     'allow browser requests from pages of this origin (CORS); may be repeated',
     'the URL of a page',

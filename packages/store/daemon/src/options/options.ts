@@ -131,7 +131,6 @@ function toOptions(values: OptionValues, host: HostOptions): KvdOptions {
   return {
     ...host,
     etcd: etcdOf(values, host.address),
-    allowHosts: required(values, 'allow-host'),
     allowOrigins: required(values, 'allow-origin'),
     readmit: required(values, 'readmit'),
     leaderHoldDownMs: required(values, 'leader-hold-down-ms'),

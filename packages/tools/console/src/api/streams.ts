@@ -50,7 +50,7 @@ export async function readServerEvents(
   onEvent: (type: string, data: unknown) => void,
   onOpen: () => void,
 ): Promise<void> {
-  const { body } = await call(path, { signal, headers: { Accept: 'text/event-stream' } });
+  const { body } = await call(path, { signal });
   onOpen();
   const parser = createParser({
     onEvent: ({ event = 'message', data }) => onEvent(event, JSON.parse(data)),

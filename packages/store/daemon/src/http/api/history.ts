@@ -131,7 +131,9 @@ export const HISTORY_ROUTES: Routes = {
       'event has the type `ended` and holds an error. A new watch can continue from its `resumeRevision`. If its ' +
       'code is `KVD_UNAVAILABLE`, the replica may have had no leader for ten seconds, so continue at another ' +
       'one. While nothing changes, the replica sends comments whose id is the revision up to which everything ' +
-      'has been sent. A client that reconnects with `Last-Event-ID`, as browsers do, misses no change.',
+      'has been sent. A client that reconnects with `Last-Event-ID`, as browsers do, misses no change. ' +
+      'An `EventSource` gives up at any error status. So if `Accept` is exactly `text/event-stream`, an error that would have the ' +
+      'status 429 or 503 is sent as a stream with only the event `ended`.',
     query: {
       ...KEY_OR_RANGE,
       from_revision: integer('Start at this revision. Default: only changes from now on.', 1),

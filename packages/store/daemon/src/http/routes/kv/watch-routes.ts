@@ -8,10 +8,10 @@
  * SSE comment line with an id. Some clients, such as the npm package eventsource, ignore an id without an event. So a
  * client that sends `Accept: text/event-stream` also gets an event of type `progress`.
  *
- * If the replica rejects the watch before anything is sent, the response is an ordinary error. If the watch ends later,
+ * If the replica rejects the watch before anything is sent, the response is an ordinary error (but see sendResponse()). If the watch ends later,
  * an event of type `ended` is sent.
  */
-import { EventStream, jsonResponse } from '@kvd/host';
+import { CapacityLimiter, EventStream, jsonResponse } from '@kvd/host';
 import {
   eventJson,
   KEY_BYTES_MAX,
@@ -24,7 +24,6 @@ import {
 } from '@kvd/store-protocol';
 import type { ReplicaApi, WatchSink } from '@kvd/store-service';
 import type { ReadAuditLog } from '../../../auth/read-audit-log.js';
-import { CapacityLimiter } from '../../../flow-control/capacity-limiter.js';
 import type { HttpCall } from '../../call.js';
 import { httpErrorResponse } from '../../respond.js';
 

@@ -9,7 +9,7 @@
  *   the least likely to be theirs.
  */
 import type { Socket } from 'node:net';
-import { NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/store-protocol';
+import { clearInterval, performance, setInterval } from '@kvd/socket';
 import { CapacityLimiter } from './capacity-limiter.js';
 
 /**
@@ -44,8 +44,8 @@ interface TrackedConnection {
   readonly endpoints: string;
   readonly port: PortUsage;
   readonly acceptedAtMs: number;
-  /** Null while the connection is unauthenticated. */
-  owner: TokenId | null;
+  /** Null while the connection is unauthenticated, and if it is protected. Empty if authentication is disabled. */
+  owner: string | null;
   /** Releases the connection's share of the quota. Null if the connection is not protected from eviction. */
   releaseQuota: (() => void) | null;
   isOpen: boolean;
@@ -62,7 +62,7 @@ export class ConnectionLimiter {
   /** Oldest first. */
   readonly #unauthenticated = new Set<TrackedConnection>();
   /** For each token with connections, when a sweep last found it valid. Infinity if no sweep has. */
-  #lastValidByToken: ReadonlyMap<TokenId, number> = new Map();
+  #lastValidByToken: ReadonlyMap<string, number> = new Map();
   #timer: NodeJS.Timeout | null = null;
 
   /**
@@ -92,7 +92,7 @@ export class ConnectionLimiter {
   }
 
   /** Starts the periodic sweep, which closes a token's connections a few seconds after the token becomes invalid. */
-  start(isValid: (token: TokenId) => boolean): void {
+  start(isValid: (token: string) => boolean): void {
     this.#timer = setInterval(() => {
       this.closeRevoked(isValid, performance.now());
       this.#evictUnauthenticated();
@@ -128,31 +128,35 @@ export class ConnectionLimiter {
 
   /**
    * Records that `token` owns the connection, which protects the connection from eviction if the token is within its
-   * quota. Other replicas use INTERNAL_TOKEN, which is exempt from the quota. When authentication is disabled, any
-   * message counts as authentication.
+   * quota. When authentication is disabled, any message counts as authentication.
    */
-  markAuthenticated(socket: Socket, token: TokenId): void {
-    const connection = this.#bySocket.get(socket) ?? this.#byEndpoints.get(endpointsOf(socket));
-    if (connection === undefined || !connection.isOpen) return;
-    if (connection.releaseQuota !== null && connection.owner === token) return;
-    this.#bySocket.set(socket, connection);
+  markAuthenticated(socket: Socket, token: string): void {
+    const connection = this.#find(socket);
+    if (connection === undefined || (connection.releaseQuota !== null && connection.owner === token)) return;
     this.#release(connection);
     connection.owner = token;
     const { port } = connection;
-    if (token === INTERNAL_TOKEN || port.quota.hasCapacity(token))
-      connection.releaseQuota = port.quota.acquire(token);
+    if (port.quota.hasCapacity(token)) connection.releaseQuota = port.quota.acquire(token);
     else port.overQuota.add(connection);
+  }
+
+  /** Exempts a connection from eviction and from all quotas, because it has a limit of its own, as those of other replicas do. */
+  protect(socket: Socket): void {
+    const connection = this.#find(socket);
+    if (connection === undefined) return;
+    this.#release(connection);
+    connection.owner = null;
   }
 
   /**
    * Closes the connections of tokens that have been revoked or expired for REVOKED_GRACE_MS. A token that was never
    * seen to be valid is spared: it may be so new that this replica has not applied its creation yet.
    */
-  closeRevoked(isValid: (token: TokenId) => boolean, nowMs: number): void {
-    const lastValidByToken = new Map<TokenId, number>();
+  closeRevoked(isValid: (token: string) => boolean, nowMs: number): void {
+    const lastValidByToken = new Map<string, number>();
     for (const connection of this.#byEndpoints.values()) {
       const { owner } = connection;
-      if (owner === null || owner === NO_TOKEN || owner === INTERNAL_TOKEN) continue;
+      if (owner === null || owner === '') continue;
       if (!lastValidByToken.has(owner)) {
         const lastValidAtMs = isValid(owner) ? nowMs : this.#lastValidByToken.get(owner);
         // Infinity (never seen valid) makes the elapsed time below negative, so the connection stays open.
@@ -161,6 +165,16 @@ export class ConnectionLimiter {
       if (nowMs - (lastValidByToken.get(owner) ?? nowMs) >= REVOKED_GRACE_MS) this.#close(connection);
     }
     this.#lastValidByToken = lastValidByToken;
+  }
+
+  /** Undefined once it has closed. */
+  #find(socket: Socket): TrackedConnection | undefined {
+    let connection = this.#bySocket.get(socket);
+    if (connection === undefined) {
+      connection = this.#byEndpoints.get(endpointsOf(socket));
+      if (connection !== undefined) this.#bySocket.set(socket, connection);
+    }
+    return connection?.isOpen === true ? connection : undefined;
   }
 
   #portOf(portNumber: number): PortUsage {
