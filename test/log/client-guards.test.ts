@@ -97,5 +97,9 @@ test('a query ends at its timeout, or when its caller has gone', async (t) => {
   const overWebSocket = await begun(3);
   ws.terminate();
   await aborted(overWebSocket);
+
+  const client = await logs.connect(log);
+  await t.rejects(client.query('wait', 1, { timeoutMs: 1_000 }), { code: 'KVD_TIMEOUT' });
+  await aborted(await begun(4));
   await until(async () => (await metricOf(log, 'kvd_machine_client_pending_bytes')) === 0, 'the release');
 });

@@ -50,6 +50,8 @@ export const LOG_CAPABILITIES = {
   'listed-migrations': 14,
   /** The founders of a cluster of `kvd/log` compare their initial states, and choose one. */
   'one-initial-state': 14,
+  /** A replica of `kvd/log` takes the requests of clients that cancel a query. */
+  'query-cancellation': 14,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

@@ -31,6 +31,11 @@ import { errorFields, readHello } from '../requests/log-requests.js';
 import { OUTCOME_BYTES_MAX } from './outcome.js';
 
 export const LOG_CLIENT_PATH = '/log/client';
+/**
+ * In the response to the WebSocket upgrade, the highest cluster version that the replica supports. Release 0.11.0 sends none. A request
+ * that a replica does not know ends the connection, so a client looks at this before it sends one that requires a capability.
+ */
+export const SUPPORTED_VERSION_HEADER = 'kvd-supported-version';
 /** The calls of one `submit` request. They become one entry of the log. */
 export const BATCH_CALLS_MAX = 512;
 /** The bytes of their commands and ids. A single call may be larger. */
@@ -118,7 +123,7 @@ const REQUESTS = {
     },
   ],
   'close-reader': [6, { reader: uint('reader') }],
-  /** The client no longer waits for the query with this request id. */
+  /** The client no longer waits for the query with this request id. Requires the capability `query-cancellation`. */
   'cancel-query': [7, { query: uint('request id') }],
 } as const;
 

@@ -18,8 +18,14 @@ import {
 } from '@kvd/host';
 import type { Trace } from '@kvd/log-core';
 import type { MachineReplica } from '@kvd/machine';
-import { CLIENT_FRAME_BYTES_MAX, KvdError, PROTOCOL_VERSION, type Welcome } from '@kvd/protocol';
-import { encodeLogWelcome } from '@kvd/protocol/machine';
+import {
+  CLIENT_FRAME_BYTES_MAX,
+  CLUSTER_VERSION,
+  KvdError,
+  PROTOCOL_VERSION,
+  type Welcome,
+} from '@kvd/protocol';
+import { encodeLogWelcome, SUPPORTED_VERSION_HEADER } from '@kvd/protocol/machine';
 import { CLOSE, LivenessCheck, serverOptions, WebSocketServer } from '@kvd/socket';
 import { LogLimiter } from '@kvd/transport';
 import { howToAllowHost } from '../admin/access.js';
@@ -71,6 +77,7 @@ export class ClientPort implements ConnectionHost {
       options.onGarbage,
       new CallbackFailures(options.trace),
     );
+    this.#server.on('headers', (headers) => headers.push(`${SUPPORTED_VERSION_HEADER}: ${CLUSTER_VERSION}`));
   }
 
   /** @throws KvdError, for the caller to send */

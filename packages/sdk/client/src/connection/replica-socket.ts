@@ -106,6 +106,8 @@ export abstract class ReplicaSocket<Events extends SocketEvents = SocketEvents> 
   private onPong: (() => void) | null = null;
   private welcomed = false;
   protected closed = false;
+  /** Those of the replica's response to the WebSocket upgrade. */
+  protected upgradeHeaders: IncomingMessage['headers'] = {};
   private closeTimer: NodeJS.Timeout | undefined;
   private onClosed = (): void => undefined;
 
@@ -207,6 +209,7 @@ export abstract class ReplicaSocket<Events extends SocketEvents = SocketEvents> 
     let socket: Duplex | null = null;
     ws.on('upgrade', (response) => {
       socket = response.socket;
+      this.upgradeHeaders = response.headers;
     });
     ws.on('open', () => {
       if (this.closed || socket === null) return;

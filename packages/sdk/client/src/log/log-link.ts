@@ -17,6 +17,8 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
   /** True if the last response was a refusal. A retry then does not restart the time without progress. */
   private isRefusing = false;
   private isProbing = false;
+  /** The request ids of the queries that the replica has not answered. */
+  private readonly queries = new Set<number>();
   /** For each query of the application, how many pings were sent before it. */
   private readonly pingsBefore = new WeakMap<Exchange, number>();
 
@@ -49,7 +51,15 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
     this.onRequestSent(nowMs);
     if (this.isRefusing) this.lastProgressMs = lastProgressMs;
     this.socket?.send(requestId, request);
-    return () => void this.outstanding.delete(requestId);
+    if (request.type === 'query') this.queries.add(requestId);
+    return () => this.abandon(requestId);
+  }
+
+  /** The replica ends a query that nobody waits for. */
+  private abandon(requestId: number): void {
+    this.outstanding.delete(requestId);
+    if (this.queries.delete(requestId) && this.socket?.supports('query-cancellation') === true)
+      this.socket.send(++this.lastRequestId, { type: 'cancel-query', query: requestId });
   }
 
   /** Sends the requests of this turn now. */
@@ -60,6 +70,7 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
   onResponse(requestId: number, response: ClientResponse, nowMs: number): void {
     this.recordActivity(nowMs);
     this.isRefusing = response.type === 'error';
+    this.queries.delete(requestId);
     if (this.outstanding.get(requestId)?.onResponse(response, nowMs) === true)
       this.outstanding.delete(requestId);
   }
@@ -74,7 +85,7 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
   onUnresponsive(nowMs: number): void {
     for (const [requestId, exchange] of this.outstanding) {
       if (this.mayBeRunning(exchange)) continue;
-      this.outstanding.delete(requestId);
+      this.abandon(requestId);
       exchange.onLost(nowMs);
     }
   }

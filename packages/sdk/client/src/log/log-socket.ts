@@ -1,5 +1,5 @@
 /** A connection to one replica of a log: sends requests, and receives their responses. */
-import { KvdError } from '@kvd/protocol';
+import { type Capability, KvdError, supports } from '@kvd/protocol';
 import {
   type ClientRequest,
   type ClientResponse,
@@ -7,6 +7,7 @@ import {
   encodeClientRequest,
   LOG_CLIENT_PATH,
   type ResponseHandler,
+  SUPPORTED_VERSION_HEADER,
 } from '@kvd/protocol/machine';
 import {
   type Refusal,
@@ -20,6 +21,10 @@ export interface LogSocketEvents extends SocketEvents, ResponseHandler {}
 export class LogSocket extends ReplicaSocket<LogSocketEvents> implements ResponseHandler {
   constructor(address: string, options: SocketOptions, events: LogSocketEvents) {
     super(address, LOG_CLIENT_PATH, options, events);
+  }
+
+  supports(capability: Capability): boolean {
+    return supports(Number(this.upgradeHeaders[SUPPORTED_VERSION_HEADER] ?? 0), capability);
   }
 
   send(requestId: number, request: ClientRequest): void {
