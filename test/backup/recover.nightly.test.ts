@@ -300,8 +300,8 @@ test('the commands of docs/guide/BACKUP.md for a lost majority work as written',
   }
   const [plan = '', apply = '', status = ''] = results;
   t.match(plan, /^1 [^]*MAY BE LOST[^]*Every acknowledged write up to revision 1 is kept/);
-  // The step is a billion, plus 10,000 for each second since the last write.
-  t.match(apply, /^0 new cluster [0-9a-f]{32}: 1 keys, revision 100\d{7},/);
+  // The revision follows the clock.
+  t.match(apply, /^0 new cluster [0-9a-f]{32}: 1 keys, revision \d{11,12},/);
   t.match(apply, 'give kvctl archive run a new directory');
   t.match(status, /^0 [^]*leader/);
   const again = await cluster.connect();

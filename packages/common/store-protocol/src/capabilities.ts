@@ -124,6 +124,8 @@ const CAPABILITIES = {
   'clean-cancellation': 13,
 
   // Release 0.12.0
+  /** A restored cluster numbers its leases from the time of the restore. */
+  'numbered-leases': 14,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

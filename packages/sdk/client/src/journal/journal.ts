@@ -45,8 +45,8 @@ export interface AppendOptions extends MutationOptions {
  * `kv.journal(name)`: a log whose entries are numbered from 1, without gaps or duplicates. Only a restore from a backup
  * leaves a gap. The index is assigned when the entry is written, so concurrent writers do not wait for each other.
  *
- * After a restore, indexes continue 1,000,000,000 higher, also in new journals. They also begin that high if a cluster
- * had made a billion changes before its first journal was created. Indexes are never reused: the cluster keeps a small
+ * After a restore, indexes have 14 or 15 digits, also in new journals, and a read that continues after a lost entry fails with
+ * KVD_COMPACTED. They begin at a billion if a cluster had made a billion changes before its first journal was created. Indexes are never reused: the cluster keeps a small
  * record with the last index of every journal, even after all its entries have been deleted.
  *
  * Each entry is an ordinary key, `kvd/journal/NAME/` and the index padded to 16 digits, which can be read and watched.

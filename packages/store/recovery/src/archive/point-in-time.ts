@@ -39,7 +39,7 @@ import {
   type BootstrapMember,
 } from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
-import { chooseRevisionStep } from '../bootstrap/revision-step.js';
+import { chooseRevisionStep } from '../bootstrap/counters.js';
 import { restorePointOf } from '../erasure/reapply-erasures.js';
 import { ifDamaged, isDamage } from './damage.js';
 import { loadPurgeRecord } from './archive-purger.js';
@@ -312,14 +312,18 @@ export async function bootstrapFromRestoredState(
   revisionStep?: number,
 ): Promise<BootstrappedCluster> {
   const settings = inheritedSettingsOf(state.configurations, 'archive');
-  const former = { revision: Math.max(state.revision, newest.revision), timeMs: newest.timeMs };
+  const former = {
+    revision: Math.max(state.revision, newest.revision),
+    slot: Math.max(state.appliedThrough, newest.slot),
+    timeMs: newest.timeMs,
+  };
   const step = revisionStep ?? former.revision - state.revision + (await chooseRevisionStep(former));
   // 'present': only the current records, without the history.
   const snapshot = await asPromise<SnapshotReader>((done) => state.openFlushed('present', done));
   return bootstrapCluster(directory, {
     clusterId: newClusterId(),
     members,
-    slot: Math.max(state.appliedThrough, newest.slot) + SLOT_STEP,
+    slot: former.slot + SLOT_STEP,
     snapshot,
     revisionStep: step,
     ...settings,

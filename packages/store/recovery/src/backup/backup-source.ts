@@ -18,7 +18,7 @@ import {
   type BootstrapRequest,
 } from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
-import { chooseRevisionStep } from '../bootstrap/revision-step.js';
+import { chooseRevisionStep } from '../bootstrap/counters.js';
 import { BackupDecoder, type CheckedBackup } from './backup-decoder.js';
 import type { BackupHeader } from './backup-format.js';
 
@@ -97,7 +97,7 @@ export async function restoreBackup(
     const cluster = await bootstrapCluster(directory, {
       clusterId,
       members,
-      revisionStep: revisionStep ?? (await chooseRevisionStep({ revision, timeMs })),
+      revisionStep: revisionStep ?? (await chooseRevisionStep({ revision, slot: appliedThrough, timeMs })),
       slot: appliedThrough + SLOT_STEP,
       ...inheritedSettingsOf(configurations, 'backup'),
       snapshot: snapshotReaderOf(firstChunk, snapshotChunks),

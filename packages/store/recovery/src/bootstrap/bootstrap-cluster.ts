@@ -36,6 +36,7 @@ import {
 } from '@kvd/data-directory';
 import { initialStateOps, freshState, KvState } from '@kvd/state';
 import { convertChunk, preferredSitesIn, type SnapshotConversion } from './convert-snapshot.js';
+import { chooseSequenceFloor } from './counters.js';
 
 const CREATE_IF_MISSING = true;
 
@@ -66,7 +67,7 @@ export interface BootstrappedCluster {
   readonly keys: number;
   /** True if authentication is enabled, with the tokens, passwords and permissions that the source had. */
   readonly hasTokens: boolean;
-  /** The content hash of the snapshot, which the new cluster has, too. */
+  /** The content hash of the snapshot, which every member has verified. Their own hashes also cover the new sequence numbers. */
   readonly contentHash: string;
   readonly stateHash: string;
   readonly directories: readonly {
@@ -140,6 +141,7 @@ async function createDirectories(
   const configuration = withPlacement(configurationOf(request, incarnations), placement);
   const configurations = [{ slot, configuration }];
   const states: KvState[] = [];
+  let contentHash: string;
   try {
     for (const { disk, identity, witness } of replicas) {
       await createLog(disk, identity, [
@@ -155,13 +157,20 @@ async function createDirectories(
       states.push(new KvState(store, freshState()));
     }
     await installSnapshot(request, firstChunk, { slot, configurations, revisionStep }, states);
+    // A cluster has at least one member that is not a witness.
+    ({ contentHash } = states[0] as KvState);
+    const [floor, random] = [await chooseSequenceFloor(), Math.random()];
+    for (const state of states) {
+      state.model.journals.continueIn(clusterId, floor, random);
+      state.captureSnapshot();
+      await asPromise<void>((done) => state.persistSnapshot(done));
+    }
   } finally {
     for (const state of states) await asPromise<void>((done) => state.close(done));
   }
   // Write the identities only now that all directories are complete: without one, a directory cannot be started.
   for (const { disk, identity } of replicas) writeIdentity(disk, 'kvd', identity, configuration);
-  // A cluster has at least one member that is not a witness.
-  const { revision, compactRevision, keys, contentHash, stateHash, authState } = states[0] as KvState;
+  const { revision, compactRevision, keys, stateHash, authState } = states[0] as KvState;
   const hasTokens = authState.enabled;
   const directories = replicas.map(({ identity, path }) => ({ ...identity, path }));
   return { clusterId, slot, revision, compactRevision, keys, hasTokens, contentHash, stateHash, directories };

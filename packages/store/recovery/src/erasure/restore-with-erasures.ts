@@ -17,7 +17,7 @@ import {
 } from '../backup/backup-source.js';
 import { bootstrapCluster, checkIsEmpty } from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
-import { chooseRevisionStep } from '../bootstrap/revision-step.js';
+import { chooseRevisionStep } from '../bootstrap/counters.js';
 import { createState } from '../recover/open-copy.js';
 import { type ReappliedErasures, reapplyErasures, restorePointOf } from './reapply-erasures.js';
 
@@ -47,7 +47,11 @@ export async function restoreBackupWithErasures(
       members,
       revisionStep:
         revisionStep ??
-        (await chooseRevisionStep({ revision: restored.revision, timeMs: backup.header.wallMs })),
+        (await chooseRevisionStep({
+          revision: restored.revision,
+          slot: restored.appliedThrough,
+          timeMs: backup.header.wallMs,
+        })),
       slot: restored.appliedThrough + SLOT_STEP,
       ...inheritedSettingsOf(restored.configurations, 'backup'),
       snapshot: await asPromise<SnapshotReader>((done) => restored.openFlushed('present', done)),

@@ -21,7 +21,7 @@ import {
   bootstrapCluster,
 } from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
-import { chooseRevisionStep } from '../bootstrap/revision-step.js';
+import { chooseRevisionStep } from '../bootstrap/counters.js';
 import { type ReappliedErasures, reapplyErasures, restorePointOf } from '../erasure/reapply-erasures.js';
 import { salvageBestState, withoutDamagedHistory } from './damaged-states.js';
 import { deleteKeys } from './delete-keys.js';
@@ -234,7 +234,12 @@ async function bootstrap(
   const reapplied = erasures && (await reapplyErasures(state, point, erasures));
   if (plan.skipped.length > 0) await dryRunLeaderCommands(state);
   const step =
-    revisionStep ?? (await chooseRevisionStep({ revision: state.revision, timeMs: replayed.wallMs || null }));
+    revisionStep ??
+    (await chooseRevisionStep({
+      revision: state.revision,
+      slot: state.appliedThrough,
+      timeMs: replayed.wallMs || null,
+    }));
   // 'present': only the current records, without the history.
   const snapshot = await asPromise<Parameters<typeof bootstrapCluster>[1]['snapshot']>((done) =>
     state.openFlushed('present', done),

@@ -228,7 +228,7 @@ test('a restored cluster has the content of the backup, a new id, and higher slo
     const copy = kept(opened.state);
     t.equal(clusterId, NEW_CLUSTER);
     t.equal(log.recovered.configurations[0]?.configuration.alpha, 16);
-    t.equal(copy.contentHash, state.contentHash);
+    t.equal(copy.stateHash, cluster.stateHash);
     const entries = (each: KvState) =>
       scanAll(each).then((all) =>
         all.map(({ key, value, modRevision }) => [text(key), text(value), modRevision]),

@@ -120,7 +120,7 @@ test('every member gets a directory that lists all members and has the same stat
       seeded.directories.map((each) => each.incarnation),
     );
     t.same(copy.configurations, log.recovered.configurations);
-    t.match(copy, { appliedThrough: 10_000, durableThrough: 10_000, contentHash: seeded.contentHash });
+    t.match(copy, { appliedThrough: 10_000, durableThrough: 10_000 });
     t.equal(copy.stateHash, seeded.stateHash);
     await call<void>((done) => kept(copy).scrub(done));
     const entries = (await scanAll(kvStateOf(copy))).map(({ key, value }) => [text(key), text(value)]);

@@ -52,6 +52,10 @@ export function* journalPage(
       const message = `entry ${from} of journal '${journal}' is no longer retained: the oldest is ${oldest?.index ?? last + 1}`;
       throw new KvdError('KVD_COMPACTED', message);
     }
+    if (yield* isLostInRestore(model, prefix, firstExpected - 1)) {
+      const message = `entry ${firstExpected - 1} of journal '${journal}' is not in this cluster, which was restored or recovered: discard what was derived from entries that it lacks, and continue from ${firstFound}`;
+      throw new KvdError('KVD_COMPACTED', message);
+    }
   }
   const compactRevision = model.compactRevisionOf({ from: prefix, to: prefix + JOURNAL_END });
   const withoutAuthorship = numberedEntries.filter(({ record }) => authorshipOf(record) === null);
@@ -64,6 +68,19 @@ export function* journalPage(
     return { index, value: valueOf(record), wallMs, principal };
   });
   return { type: 'journal', entries, last, more, revision };
+}
+
+/** Called for a reader whose next entry is missing. True if its last one is missing too, and was numbered before this cluster began. */
+function* isLostInRestore(model: StateModel, prefix: string, index: number): Coroutine<boolean> {
+  if (index >= model.journals.floor || skipErasedEntries(model, prefix, index, index + 1) > index)
+    return false;
+  const { numberedEntries } = yield* findEntries(
+    model,
+    prefix,
+    Buffer.from(prefix + sortableDigits(index)),
+    1,
+  );
+  return numberedEntries[0]?.index !== index;
 }
 
 /** Returns the first index from `from` on whose entry was not erased, but at most `end`. */

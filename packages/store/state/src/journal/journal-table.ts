@@ -7,12 +7,11 @@
  *
  * **The floor** is the number just below the first one that this cluster allocates. It is 0, except in a cluster that
  * was restored from a backup or recovered from the remains of a lost cluster. The old cluster may have allocated more
- * numbers after the backup, and they must not be reused (`beginSlot()`):
+ * numbers after the backup, and so may other clusters that were restored from it. They must not be reused, so a restore
+ * sets the floor by the clock (`continueIn()`). The restores of releases before 0.12.0 left that to `beginSlot()`:
  *
- * - If the backup has journals, the floor is RESTORE_STEP above their highest number. After a backup whose highest
- *   number is 42, numbering continues at 1,000,000,043.
- * - If it has none, the old cluster may still have created one later. The floor is then derived from the log slot,
- *   because a new cluster's slots are offset by the same amount (SLOT_STEP).
+ * - If the backup had journals, the floor is RESTORE_STEP above their highest number.
+ * - If it had none, the floor is derived from the log slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
  *
  * Names that are no longer used take no memory (ARCHITECTURE, "Sequence numbers"). A journal's record is evicted, and
  * read from disk when it is needed. A queue's record is deleted (`releaseUnusedQueues()`).
@@ -56,6 +55,12 @@ export const RESTORE_STEP = 1_000_000_000;
  * every slot.
  */
 const FLOOR_GRANULARITY = RESTORE_STEP / 1000;
+/** A floor that continueIn() has set is at least this, and no other is. It is also the spread of a random one. */
+const CLOCK_FLOOR_MIN = 1e12;
+/** The number in a key must stay below 10^15. */
+const CLOCK_FLOOR_MAX = 9e14;
+/** The record under this prefix holds the last id of a lease. */
+const LEASE_IDS = 'kvd/lease-ids/';
 /** The number of evictable records that stay in memory. */
 export const CACHED_JOURNALS_MAX = 10_000;
 /**
@@ -109,15 +114,45 @@ export class JournalTable {
   beginSlot(cluster: ClusterId, slot: Slot): void {
     // This runs for every slot, not only the first: a restarted replica must start numbering where the others do.
     if (!this.hasBase && this.size === 0) this.base = { cluster, floor: floorAt(slot) };
-    else if (cluster !== this.base.cluster) {
-      // The state was restored into a new cluster. Journals with a gap are left out of highestAllocated(), so each
-      // of them is advanced separately.
-      this.setBase({ cluster, floor: this.highestAllocated() + RESTORE_STEP });
-      for (const journal of this.journals.values()) {
-        const last = journal.last + RESTORE_STEP;
-        if (journal.gap > 0) this.put({ ...journal, last, gap: last });
-      }
+    else if (cluster !== this.base.cluster)
+      this.moveTo({ cluster, floor: this.highestAllocated() + RESTORE_STEP });
+  }
+
+  /**
+   * Called by a restore or a recovery, on a state that it has just loaded. `byClock` counts microseconds.
+   *
+   * Rule: a number that may have been seen never means another entry, job or lease.
+   * Why safe: no cluster allocates a million numbers a second under one prefix for its whole life, so `byClock` is above those of all
+   *   earlier clusters. If the clock is wrong, the step is random: two clusters of n numbers share one with a probability of 2n in 10^12.
+   * @param random from 0 to below 1
+   */
+  continueIn(cluster: ClusterId, byClock: number, random: number): void {
+    const highest = this.highestAllocated();
+    const isClockUsable = byClock > Math.max(highest, CLOCK_FLOOR_MIN) && byClock < CLOCK_FLOOR_MAX;
+    this.moveTo({
+      cluster,
+      floor: isClockUsable ? byClock : highest + Math.floor((1 + random) * CLOCK_FLOOR_MIN),
+    });
+  }
+
+  /** Journals with a gap are left out of highestAllocated(), so each of them is advanced separately. */
+  private moveTo(base: SequenceBase): void {
+    this.setBase(base);
+    for (const journal of this.journals.values()) {
+      const last = journal.last + RESTORE_STEP;
+      if (journal.gap > 0) this.put({ ...journal, last, gap: last });
     }
+  }
+
+  /**
+   * The id of the next lease in a cluster that continueIn() has begun, and otherwise null. Positions in the log cannot be its ids,
+   * because two restores of one backup have the same slots.
+   */
+  allocateLeaseId(firstUnusedId: (from: number) => number): number | null {
+    if (this.floor < CLOCK_FLOOR_MIN) return null;
+    const id = firstUnusedId(this.lastOf(LEASE_IDS) + 1);
+    this.recordAllocated(LEASE_IDS, id, { owner: '' }, 0);
+    return id;
   }
 
   has(prefix: string): boolean {

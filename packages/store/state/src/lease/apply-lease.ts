@@ -4,7 +4,7 @@
  * Leases work as in etcd. Their TTLs run on cluster time (`clusterMs`), a clock in the log that only the leader
  * advances, so all replicas agree on when a lease is due.
  */
-import type { CommandResult, LeaseId, RevisionNote } from '@kvd/store-protocol';
+import { type CommandResult, type LeaseId, type RevisionNote, supports } from '@kvd/store-protocol';
 import { errorResult } from '../apply/batches.js';
 import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';
 import type { RevisionCommitter } from '../apply/revision-committer.js';
@@ -19,17 +19,25 @@ export class LeaseCommands {
   ) {}
 
   /**
-   * The client may choose the id, as in etcd. Otherwise it is derived from the command's position in the log. `leftMs`
-   * is the time until the first expiry, if that differs from the TTL.
+   * The client may choose the id, as in etcd. `leftMs` is the time until the first expiry, if that differs from the TTL.
    */
   grant({ id, ttlMs, leftMs = ttlMs }: CommandOf<'lease-grant'>, context: CommandContext): CommandResult {
     const { leases } = this.model;
     if (!leases.mayGrant(context.quotaOwner))
       return errorResult('KVD_OVERLOADED', 'too many leases are held');
-    const name = id === undefined ? { id: leases.firstUnusedId(context.position) } : leaseIdentityOf(id);
+    const name = id === undefined ? { id: this.nextId(context) } : leaseIdentityOf(id);
     if (leases.get(name.id) !== undefined) return errorResult('KVD_LEASE_EXISTS', `there is a lease ${id}`);
     leases.grant(name, { ttlMs, expiresMs: this.model.clusterMs + leftMs, owner: context.quotaOwner.owner });
     return { type: 'lease', lease: name.id, ttlMs };
+  }
+
+  /** It is derived from the command's position in the log, except in a restored cluster. */
+  private nextId({ position }: CommandContext): LeaseId {
+    const { leases, journals, slotClusterVersion } = this.model;
+    const numbered = supports(slotClusterVersion, 'numbered-leases')
+      ? journals.allocateLeaseId((from) => leases.firstUnusedId(from))
+      : null;
+    return numbered ?? leases.firstUnusedId(position);
   }
 
   keepAlive(id: LeaseId): CommandResult {

@@ -2,12 +2,14 @@
  * Journal sequence numbers: no number is assigned twice, whatever happens to the entries, the replica or the cluster.
  */
 import {
+  CLUSTER_VERSION,
   encodeCommand,
   encodeResponse,
   type JournalPage,
   journalPrefix,
   JOURNALS_MAX,
   type JournalsPage,
+  NO_ORIGIN,
   NO_QUOTA,
   versionOf,
   type TxnOperation,
@@ -251,10 +253,10 @@ async function* pieces(bytes: Buffer): AsyncGenerator<Buffer> {
   yield bytes;
 }
 
-async function restored(t: Test, state: KvState): Promise<KvState> {
+async function restored(t: Test, state: KvState, clusterId = 'ef'.repeat(16)): Promise<KvState> {
   const root = scratch(t);
   await restoreBackup(root, pieces(await backupOf(state)), {
-    clusterId: 'ef'.repeat(16),
+    clusterId,
     members: [{ replicaId: 1, address: '127.0.0.1:1', role: 'voter' }],
     revisionStep: 5000,
   });
@@ -299,28 +301,60 @@ t.test('after a restore, a conditional append may name the last entry or the new
   await numbersOf(state, append('a', 'one'), append('b', 'one'));
   await flush(state);
   const copy = await restored(t, state);
-  for (const [journal, ifLast] of Object.entries({ a: 1, b: 1 + RESTORE_STEP, new: 0 })) {
+  const { floor } = copy.model.journals;
+  for (const [journal, ifLast] of Object.entries({ a: 1, b: floor, new: 0 })) {
     const operation = { type: 'append', journal, value: bytes('next'), ifLast } as const;
-    t.same(await numbersOf(copy, operation), [2 + RESTORE_STEP]);
+    t.same(await numbersOf(copy, operation), [floor + 1]);
     await t.rejects(numbersOf(copy, operation), /KVD_CONDITION_FALSE/);
   }
 });
 
-t.test('a restored cluster never reuses a number', async (t) => {
+t.test('a restored cluster never reuses a number, nor one of an earlier restore', async (t) => {
+  const state = await bootstrapped(CLUSTER_VERSION);
+  await numbersOf(state, append('a', 'one'), append('a', 'two'));
+  await flush(state);
+  const numbers = [2];
+  for (let restores = 0; restores < 2; restores++) {
+    const copy = await restored(t, state);
+    const next = copy.model.journals.floor + 1;
+    t.same(await numbersOf(copy, append('a', 'three'), append('new', '1')), [next, next]);
+    t.same(shown(await pageOf(copy, 2)), ['2 two', `${next} three`]);
+    t.ok(next > Math.max(...numbers));
+    for (let grants = 0; grants < 2; grants++) {
+      const [granted] = await run(copy, [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 60_000 }]);
+      t.match(granted, { lease: next + grants });
+      await run(copy, [{ type: 'lease-revoke', origin: NO_ORIGIN, lease: next + grants }]);
+      await flush(copy);
+      await call<void>((done) => copy.reload(done));
+    }
+    numbers.push(next + 1);
+  }
+});
+
+t.test('a restore with a wrong clock continues after a random step', async (t) => {
+  for (const byClock of [-1, 5e13, 1e15]) {
+    const table = new JournalTable();
+    table.continueIn(CLUSTER, 6e13, 0);
+    table.continueIn('ef'.repeat(16), byClock, 0.5);
+    t.equal(table.floor, 6e13 + 1.5e12);
+  }
+});
+
+t.test('a consumer that has read a lost entry is told so, also after a further restore', async (t) => {
   const state = await bootstrapped();
   await numbersOf(state, append('a', 'one'), append('a', 'two'));
   await flush(state);
+  const lost = { code: 'KVD_COMPACTED', message: /entry \d+ .* restored or recovered/ };
+  const [abandoned = 0] = await numbersOf(await restored(t, state), append('a', 'abandoned'));
   const copy = await restored(t, state);
-  t.same(
-    [copy.contentHash, await journalsOf(copy)],
-    [state.contentHash, await journalsOf(state)],
-    'it has the same content',
-  );
-  t.same(await numbersOf(copy, append('a', 'three'), append('new', '1')), [
-    3 + RESTORE_STEP,
-    3 + RESTORE_STEP,
-  ]);
-  t.same(shown(await pageOf(copy, 2)), ['2 two', `${3 + RESTORE_STEP} three`]);
+  await t.rejects(pageOf(copy, 4), lost, 'before the first append');
+  t.same(shown(await pageOf(copy, 3)), []);
+  const [next] = await numbersOf(copy, append('a', 'new'));
+  await flush(copy);
+  for (const each of [copy, await restored(t, copy, '12'.repeat(16))]) {
+    for (const from of [4, abandoned + 1]) await t.rejects(pageOf(each, from), lost);
+    t.same(shown(await pageOf(each, 3)), [`${next} new`], 'one that has read only what was kept goes on');
+  }
 });
 
 t.test(
@@ -332,10 +366,9 @@ t.test(
     const copy = await restored(t, state);
     t.same(await numbersOf(state, append('a', 'one'), append('a', 'two')), [1, 2]);
     await run(copy, [put('key', 'other')]);
-    t.same(await numbersOf(copy, append('a', 'three'), append('b', 'x')), [
-      1 + RESTORE_STEP,
-      1 + RESTORE_STEP,
-    ]);
+    const next = copy.model.journals.floor + 1;
+    t.ok(next > RESTORE_STEP);
+    t.same(await numbersOf(copy, append('a', 'three'), append('b', 'x')), [next, next]);
     const first = (slot: number): number => {
       const table = new JournalTable();
       table.beginSlot(CLUSTER, 1);
@@ -538,5 +571,6 @@ t.test('emptied journals that do not fit in memory are listed, and never repeat 
   }
   t.equal(copy.contentHash, state.contentHash);
   await flush(state);
-  t.same(await numbersOf(await restored(t, state), append('j111999', '')), [RESTORE_STEP + 4]);
+  const [afterRestore = 0] = await numbersOf(await restored(t, state), append('j111999', ''));
+  t.ok(afterRestore > RESTORE_STEP);
 });

@@ -53,7 +53,7 @@ export const NEW_CLUSTER_OPTIONS = {
   // The commands call requirePeers() once they know that their source is usable.
   peers: read('the members, ID=HOST:PORT,…; a witness ends in /witness (required)', parseMembers),
   'revision-step': number(
-    'start this many revisions above the restored state [a billion, and more with its age]',
+    'start this many revisions above the restored state [by the clock, at least a billion]',
     1,
     REVISION_STEP_MAX,
   ),
