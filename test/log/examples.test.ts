@@ -2,6 +2,7 @@
 import { spawnSync } from 'node:child_process';
 import { cpSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { DatabaseSync } from 'node:sqlite';
 import { freePorts } from '@kvd/processes';
 import t, { type Test } from 'tap';
 import { scaled } from '../support/scale.js';
@@ -140,6 +141,10 @@ t.test('the SQLite database survives crashes, a wiped disk and a replaced member
   ])
     await t.rejects(cluster.submit(2, invalid), { name: 'Error', status: 400 });
   t.strictSame(await stockAt(cluster, 3), { bolt: 10 }, 'a rejected shipment takes none of its items');
+  await cluster.kvctl(3, 'snapshot', 'save', path.join(project, 'locked.backup'));
+  const outsider = new DatabaseSync(path.join(cluster.dataOf(3), 'inventory.sqlite'));
+  t.throws(() => outsider.exec('SELECT * FROM stock'), /locked/, 'a snapshot keeps the lock on the file');
+  outsider.close();
   await cluster.submit(1, reserve(0));
   await cluster.submit(1, ship(5, 5));
 
