@@ -3,6 +3,7 @@ import { rmSync } from 'node:fs';
 import { json } from 'node:stream/consumers';
 import {
   type ApplyContext,
+  type CommandEffects,
   type KvdError,
   type Machine,
   openLog,
@@ -185,6 +186,19 @@ test(`skip equals a fold over the commands, through rejections, timers and a mig
       [toIndex, rejected, account],
       `${skip.join()} to ${toIndex}`,
     );
+    const original = fold(events, [], toIndex).answers;
+    const told = ({ result }: CommandEffects) => (result instanceof Rejection ? result.message : result);
+    t.strictSame(
+      replay.changed.map(({ index, command, before, after }) => [
+        index,
+        command,
+        before?.result,
+        told(after),
+      ]),
+      [...answers]
+        .filter(([index, answer]) => !skip.includes(index) && answer !== original.get(index))
+        .map(([index, answer]) => [index, entries[index - 1]?.command, original.get(index), answer]),
+    );
     if (round > 1) continue;
 
     const restoredData = emptyDirectory(t);
@@ -215,7 +229,7 @@ class StoredCounter extends Counter {
   }
 }
 
-test('a machine with its own storage gets neither skipped nor rejected commands', async (t) => {
+test('a machine with its own storage is restored after the original commands, and then gets neither skipped nor rejected ones', async (t) => {
   const { open, dataOf } = await logCluster(t, 1);
   const log = await open(new StoredCounter());
   await Promise.allSettled([1, 2, -4, 8, 16].map((amount) => log.submit(amount, PATIENT)));
@@ -224,12 +238,57 @@ test('a machine with its own storage gets neither skipped nor rejected commands'
   const reported: number[] = [];
   const onApplied = ({ index }: ApplyContext) => reported.push(index);
   const replay = await replayLog({ data: dataOf(1), machine, skip: [5, 2], onApplied });
-  t.strictSame([replay.index, machine.applied.map(({ index }) => index), reported], [5, [1, 4], [1, 4]]);
+  t.strictSame(
+    [replay.index, machine.applied.map(({ index }) => index), reported],
+    [5, [1, 2, 4, 5, 1, 4], [1, 4]],
+  );
   const data = emptyDirectory(t);
   await restoreLog({ from: await replay.backup(), data });
   const restored = await openLog({ data, machine: new StoredCounter() });
   t.equal(await restored.submit(100, PATIENT), 109);
   await restored.close();
+});
+
+/** Its result is its state, which the next command changes. */
+class Shelf implements Machine<string> {
+  items: string[] = [];
+
+  constructor(private readonly poison = '') {}
+
+  apply(item: string): unknown {
+    if (item === this.poison) throw new Error('cannot handle it');
+    if (item === 'look') return undefined;
+    this.items.push(item);
+    return this.items;
+  }
+
+  snapshot(): Uint8Array[] {
+    return [Buffer.from(JSON.stringify(this.items))];
+  }
+
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    this.items = (await json(chunks)) as string[];
+  }
+}
+
+test('`changed` has copies of the results, and all later commands if the original ones cannot be repeated', async (t) => {
+  const data = emptyDirectory(t);
+  const log = await openLog({ data, machine: new Shelf() });
+  await Promise.all(['a', 'wrong', 'look', 'b', 'c'].map((item) => log.submit(item, PATIENT)));
+  await log.close();
+  const effects = (...result: string[]) => ({ result, events: [] });
+  t.strictSame((await replayLog({ data, machine: new Shelf(), skip: [2] })).changed, [
+    { index: 4, command: 'b', before: effects('a', 'wrong', 'b'), after: effects('a', 'b') },
+    { index: 5, command: 'c', before: effects('a', 'wrong', 'b', 'c'), after: effects('a', 'b', 'c') },
+  ]);
+  t.strictSame((await replayLog({ data, machine: new Shelf() })).changed, []);
+  const machine = new Shelf('wrong');
+  const { changed } = await replayLog({ data, machine, skip: [2] });
+  t.match(
+    changed,
+    [3, 4, 5].map((index) => ({ index, before: null })),
+  );
+  t.strictSame(machine.items, ['a', 'b', 'c']);
 });
 
 test('a backup that has a skipped command is not combined with the log of the new cluster', async (t) => {

@@ -66,7 +66,10 @@ test('commands share a transaction, which every replica and a replay open only f
   await closeAll();
   const replayed = new Bank();
   await replayLog({ data: dataOf(2), machine: replayed, skip: [1], toIndex: 3 });
-  t.strictSame([replayed.committed, replayed.calls.flat()], [{ index: 3, total: 203 }, [2, 3]]);
+  t.strictSame(
+    [replayed.committed, replayed.calls.flat()],
+    [{ index: 3, total: 203 }, ['snapshot', 1, 2, 3, 2, 3]],
+  );
 });
 
 test('a migration and its snapshot are outside every transaction', async (t) => {

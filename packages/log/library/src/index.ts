@@ -2,6 +2,8 @@
 export {
   type AddMemberOptions,
   type ApplyContext,
+  type ChangedCommand,
+  type CommandEffects,
   type BackupOptions,
   type CallOptions,
   type EntriesOptions,
@@ -25,7 +27,7 @@ export {
   writeRecords,
 } from '@kvd/machine';
 export { KvdError } from '@kvd/protocol';
-export type { Caller, ClientsOptions, QueryContext } from './clients/options.js';
+export type { Caller, CheckContext, ClientsOptions, QueryContext } from './clients/options.js';
 export { inspectLog, storedEntries } from './inspection/inspect-log.js';
 export type { InspectLogOptions, ReplayLogOptions, StoredEntriesOptions } from './inspection/options.js';
 export { replayLog } from './inspection/replay-log.js';

@@ -26,6 +26,8 @@ export class ClientService {
   readonly #options: ClientsOptions;
   readonly #replica: () => MachineReplica | null;
   readonly #onGarbage: (bytes: number) => void;
+  /** What `check` was last told. A replica that is stopping may still check commands. */
+  #version = 1;
   readonly #failures: CallbackFailures;
 
   /** `replica` returns null while the replica is starting or stopping. */
@@ -64,7 +66,10 @@ export class ClientService {
 
   /** @throws KvdError KVD_BAD_REQUEST, or whatever the application's check throws */
   check(command: unknown, caller: Caller): void {
-    const answer: unknown = this.#options.check(command, caller);
+    const state = this.#replica()?.state;
+    // This program applies no command of a version that it has dropped.
+    if (state) this.#version = Math.max(state.version, state.driver.oldestVersion);
+    const answer: unknown = this.#options.check(command, caller, { version: this.#version });
     if (answer === true) return;
     throw new KvdError(
       'KVD_BAD_REQUEST',

@@ -9,6 +9,12 @@ export interface Caller {
   readonly name: string | null;
 }
 
+/** The third argument of `check`. */
+export interface CheckContext {
+  /** The latest version that this replica knows to be in effect. The command gets this one or a later one. */
+  readonly version: number;
+}
+
 /** The third argument of a query. */
 export interface QueryContext extends ReadContext {
   /** Fires at the caller's timeout, or when the caller has gone. An asynchronous query should then stop, because its result is discarded. */
@@ -25,7 +31,7 @@ export interface ClientsOptions {
    * A command that makes `apply()` throw stops every replica, so refuse all that `apply()` cannot handle. Leave rules that depend
    * on the state to `apply()`. It gets a copy of the command, and may see one again after a failover.
    */
-  check(command: unknown, caller: Caller): boolean;
+  check(command: unknown, caller: Caller, context: CheckContext): boolean;
   /**
    * The reads that clients may run, by name. Each runs as in `log.read()`, and returns a value that a command could hold. One that
    * throws fails only its call. The caller sees only a Rejection or a KvdError, and the replica logs any other exception.

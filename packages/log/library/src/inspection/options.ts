@@ -39,10 +39,12 @@ export interface ReplayLogOptions<Command = unknown, Result = unknown> extends I
   /** In place of `toIndex`, stops after the last command whose `timeMs` is at most this. The source must reach that time. */
   readonly toTimeMs?: number | undefined;
   /**
-   * The indexes of commands to undo. The replay starts before the first of them, and gives the machine neither these nor the commands
-   * that had been rejected. All others keep their `index`, `timeMs` and `version`. A retry of a skipped command's id gives KVD_REJECTED.
+   * The indexes of commands to undo. The replay starts before the first of them, and leaves out these and the commands that had been
+   * rejected. All others keep their `index`, `timeMs` and `version`. A retry of a skipped command's id gives KVD_REJECTED.
+   *
+   * The log does not store results. So to find `changed`, the machine first applies the original commands, and is then restored.
    */
   readonly skip?: readonly number[] | undefined;
-  /** Called after each command that `apply()` has received, also a rejected one. The replay waits for a promise that it returns. */
+  /** Called after each command that `apply()` has received, also a rejected one, but not for the original commands of `skip`. The replay waits for a promise that it returns. */
   readonly onApplied?: ((entry: LogEntry<Command>) => unknown) | undefined;
 }

@@ -45,11 +45,11 @@ const OPTION_NAMES = [
  */
 export async function replayLog<Command, Result>(
   options: ReplayLogOptions<Command, Result>,
-): Promise<Replay> {
+): Promise<Replay<Command>> {
   // JavaScript callers may pass no options at all.
   return withBackupStream(options?.backup, () =>
     replayFromSources(checkOptions(options as ReplayLogOptions)),
-  );
+  ) as Promise<Replay<Command>>;
 }
 
 function checkOptions(options: ReplayLogOptions): ReplayLogOptions {

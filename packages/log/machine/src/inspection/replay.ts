@@ -1,6 +1,7 @@
 /** Brings a new machine to a state of a source or a backup. It only restores and applies: no timer fires. */
 import { Readable } from 'node:stream';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
+import type { Outcome } from '@kvd/protocol/machine';
 import { damaged } from '@kvd/storage';
 import type { LogEntry } from '../api.js';
 import { entryOf } from '../calls/entry-reader.js';
@@ -9,12 +10,14 @@ import type { MachineFiles } from '../ports.js';
 import { BACKUP_MAGIC, readBackup } from '../recovery/backup-format.js';
 import { writeFile } from '../files/whole-files.js';
 import { createOfflineApplier } from '../state/offline-applier.js';
-import { inBlocks, MachineDriver } from '../driver/machine-driver.js';
+import { inBlocks, MachineDriver, MachineError } from '../driver/machine-driver.js';
 import type { Metadata } from '../metadata/metadata.js';
 import { contradiction } from '../outcomes/outcome-ledger.js';
 import { OutcomeTable } from '../outcomes/outcome-runs.js';
 import { captureMetadata, encodeSnapshot, findHash, machineBytesIn } from '../snapshots/snapshot-file.js';
+import type { EncodedCommand } from '../wire.js';
 import { type Base, type Bases, basesOf, bySlot, checkSameLineage, intactMetadataOf } from './bases.js';
+import { OriginalResults } from './original-results.js';
 import { planReplay, type ReplayPlan, type ReplayTarget } from './replay-plan.js';
 import type { Replay } from './results.js';
 import { SkipList } from './skip.js';
@@ -55,11 +58,18 @@ export async function replay(request: ReplayRequest): Promise<Replay> {
       'KVD_BAD_REQUEST',
       `durableIndex() is ${driver.index}, but a replay needs a machine with empty storage; the machine was not changed`,
     );
-  const metadata = await restore(driver, plan.base);
-  const rejected = await applySlots({ source, plan, skip, driver, metadata, onApplied: request.onApplied });
+  const planned = { source, plan, skip, driver };
+  const originals = new OriginalResults(request.scratch);
+  const base = skip.affectsAnyThrough(plan.index)
+    ? await applyOriginals(planned, originals, request.scratch)
+    : plan.base;
+  const metadata = await restore(driver, base);
+  const changes = await applyWithout(planned, metadata, originals, request.onApplied).finally(() =>
+    originals.close(),
+  );
   metadata.skipChecksum = skip.extendChecksum(metadata.skipChecksum);
   if (!skip.isEmpty) metadata.jumps.rewrittenThrough = plan.index;
-  return { index: plan.index, rejected, backup: async () => backupOf(driver, metadata) };
+  return { index: plan.index, ...changes, backup: async () => backupOf(driver, metadata) };
 }
 
 async function findBases({ source, backup, scratch }: ReplayRequest): Promise<Bases> {
@@ -100,63 +110,121 @@ async function restore(driver: MachineDriver, base: Base): Promise<Metadata> {
   return metadata;
 }
 
-interface PlannedReplay extends Pick<ReplayRequest, 'onApplied'> {
+interface PlannedReplay {
   readonly source: SlotSource;
   readonly plan: ReplayPlan;
   readonly skip: SkipList;
   readonly driver: MachineDriver;
-  readonly metadata: Metadata;
+}
+
+/** Applies the commands as the cluster has, for their results. Returns the base that takes the machine back. */
+async function applyOriginals(
+  planned: PlannedReplay,
+  originals: OriginalResults,
+  scratch: MachineFiles,
+): Promise<Base> {
+  const { skip, driver } = planned;
+  let { base } = planned.plan;
+  const metadata = await restore(driver, base);
+  const { head } = metadata;
+  const steps = applySlots(planned, metadata, {
+    withhold: (index, outcomes) => skip.earlierRejection(index, outcomes),
+    onApplied: (_command, outcome, isContradicted) => {
+      if (isContradicted) throw contradiction(head.index, { isRejected: true });
+      if (skip.affects(head.index)) originals.add(outcome);
+    },
+    shouldYield: () => false,
+  });
+  try {
+    while ((await steps.next()).done !== true) {
+      if (base.snapshot === null && head.version > 0 && head.index === 0)
+        base = await spool(backupOf(driver, metadata), scratch);
+      await originals.flush();
+    }
+  } catch (error) {
+    // A program may no longer accept the command that is to be skipped, which must not prevent the recovery.
+    if (!(error instanceof MachineError) || base.snapshot === null) throw error;
+  } finally {
+    await steps.return();
+    await originals.finish();
+  }
+  return base;
+}
+
+/** Applies the commands that are not skipped, and finds what has changed for their callers. */
+async function applyWithout(
+  planned: PlannedReplay,
+  metadata: Metadata,
+  originals: OriginalResults,
+  onApplied: ReplayRequest['onApplied'],
+): Promise<Pick<Replay, 'rejected' | 'changed'>> {
+  const { skip } = planned;
+  const { head } = metadata;
+  const rejected: number[] = [];
+  const unreported: LogEntry[] = [];
+  const steps = applySlots(planned, metadata, {
+    withhold: (index, outcomes) => skip.withhold(index, outcomes),
+    onApplied: (command, outcome, isContradicted) => {
+      const isRejected = outcome.type === 'failed';
+      // Only a skipped command explains another outcome (O2).
+      if (isContradicted && head.index < skip.first) throw contradiction(head.index, { isRejected });
+      if (isContradicted) rejected.push(head.index);
+      if (skip.affects(head.index)) originals.compareLater(head.index, command.bytes, outcome);
+      if (onApplied !== null) unreported.push(entryOf(head, command, isRejected) as LogEntry);
+    },
+    shouldYield: () => unreported.length > 0,
+  });
+  for await (const _ of steps) {
+    await originals.compare();
+    for (const entry of unreported.splice(0)) await onApplied?.(entry);
+  }
+  return { rejected, changed: originals.changed };
+}
+
+interface Pass {
+  withhold(index: number, outcomes: Outcomes): Outcome | null;
+  /** Called after each command that the machine has got. `isContradicted`: only one of the machine and the cluster has rejected it. */
+  onApplied(command: EncodedCommand, outcome: Outcome, isContradicted: boolean): void;
+  shouldYield(): boolean;
 }
 
 /**
- * Returns the indexes of the commands that had been accepted, and that the machine has rejected now.
+ * Yields after each slot, and where the pass asks for that.
  *
  * A batch that is left unfinished has admitted its current group to the sessions, and has not advanced the slot. Neither
  * matters to a cluster that is restored from that state: it has new sessions, and chooses that slot anew.
  */
-async function applySlots({
-  source,
-  plan,
-  skip,
-  driver,
-  metadata,
-  onApplied,
-}: PlannedReplay): Promise<readonly number[]> {
+async function* applySlots(
+  { source, plan, driver }: PlannedReplay,
+  metadata: Metadata,
+  pass: Pass,
+): AsyncGenerator<void, void> {
   const { head } = metadata;
   const isAtTarget = (): boolean => plan.isInsideBatch && head.index === plan.index;
-  const newlyRejected: number[] = [];
-  const unreported: LogEntry[] = [];
   let original: Outcomes = new OutcomeTable();
   let seenIndex = driver.index;
   const applier = createOfflineApplier({
     metadata,
     driver,
-    withhold: (index) => skip.withhold(index, original),
+    withhold: (index) => pass.withhold(index, original),
     onOutcome: (command, outcome) => {
       // The machine gets neither a command that is withheld, nor the retry of an id.
       if (driver.index === seenIndex) return;
       seenIndex = driver.index;
-      const isRejected = outcome.type === 'failed';
-      if (original.get(head.index)?.isRejected === !isRejected) {
-        // Only a skipped command explains another outcome (O2).
-        if (head.index < skip.first) throw contradiction(head.index, { isRejected });
-        newlyRejected.push(head.index);
-      }
-      if (onApplied !== null) unreported.push(entryOf(head, command, isRejected) as LogEntry);
+      pass.onApplied(command, outcome, original.get(head.index)?.isRejected === (outcome.type !== 'failed'));
     },
-    shouldYield: () => isAtTarget() || unreported.length > 0,
+    shouldYield: () => isAtTarget() || pass.shouldYield(),
   });
-  if (head.slot === plan.slot) return newlyRejected;
+  if (head.slot === plan.slot) return;
   for await (const found of source.slots(head.slot + 1, plan.slot)) {
     if (isHole(found)) throw damaged(found.reason);
     original = await outcomesIn(source, found, metadata.nextIndex);
-    const steps = applier.apply(found.slot, found.value);
-    while (steps.next().done !== true) {
-      for (const entry of unreported.splice(0)) await onApplied?.(entry);
-      if (isAtTarget()) return newlyRejected;
+    for (const _ of applier.apply(found.slot, found.value)) {
+      yield;
+      if (isAtTarget()) return;
     }
+    yield;
   }
-  return newlyRejected;
 }
 
 function backupOf(driver: MachineDriver, metadata: Metadata): Readable {

@@ -31,12 +31,34 @@ export interface LogInspection {
   readonly damage: readonly string[];
 }
 
+/** What a command has done. */
+export interface CommandEffects {
+  /** A copy of what `apply()` has returned, or the Rejection that it has thrown. Undefined also for a result that no command could hold. */
+  readonly result: unknown;
+  /** Always empty in this release. */
+  readonly events: readonly unknown[];
+}
+
+/** A command that has other effects because an earlier one was skipped. */
+export interface ChangedCommand<Command = unknown> {
+  /** Its index. */
+  readonly index: number;
+  /** A copy of the command. */
+  readonly command: Command;
+  /** What its caller was told. Null if the replay cannot tell: the result cannot be copied, or the machine has failed to repeat the original commands. */
+  readonly before: CommandEffects | null;
+  /** What it has done in this replay. */
+  readonly after: CommandEffects;
+}
+
 /** The result of {@link replayLog}. */
-export interface Replay {
+export interface Replay<Command = unknown> {
   /** The index of the last command of the replay. */
   readonly index: number;
   /** The indexes of the commands that had been accepted, and that the machine has rejected in this replay. Their callers were told otherwise. */
   readonly rejected: readonly number[];
+  /** With `skip`, each later command whose result differs from the original one, including those in `rejected`. */
+  readonly changed: readonly ChangedCommand<Command>[];
   /**
    * Returns a backup of the machine for `restoreLog()`, with the version and the ids of commands at `index`. It calls the machine's
    * `snapshot()`, so do not change the machine before. Do not give it to `replayLog()` together with the directory: it may end inside a batch.

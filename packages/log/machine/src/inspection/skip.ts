@@ -30,6 +30,15 @@ export class SkipList {
     return this.indexes.size === 0;
   }
 
+  /** True for a command whose result may depend on a skipped one. */
+  affects(index: number): boolean {
+    return index > this.first && !this.indexes.has(index);
+  }
+
+  affectsAnyThrough(lastIndex: number): boolean {
+    return lastIndex - this.first >= this.indexes.size;
+  }
+
   /** An empty list leaves it as it is. */
   extendChecksum(checksum: number): number {
     return this.isEmpty ? checksum : crc32([...this.indexes].sort((a, b) => a - b).join(), checksum);
@@ -62,6 +71,10 @@ export class SkipList {
   withhold(index: number, outcomes: Outcomes): Outcome | null {
     if (this.indexes.has(index))
       return rejected(new Rejection(`command ${index} was skipped in a point-in-time recovery`));
+    return this.earlierRejection(index, outcomes);
+  }
+
+  earlierRejection(index: number, outcomes: Outcomes): Outcome | null {
     const original = this.isEmpty ? undefined : outcomes.get(index);
     if (original?.isRejected !== true) return null;
     return original.rejection === null ? REJECTED : decodeOutcome(original.rejection);

@@ -111,7 +111,7 @@ export class Archiver {
         reference.opened.migrations.all.map(({ version }) => [version, () => undefined]),
       ),
       snapshot: () => [],
-      restore: () => undefined,
+      restore: () => void applied.splice(0),
     };
     await replay({
       source: this.source,
