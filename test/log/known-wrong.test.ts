@@ -1,6 +1,7 @@
 /** A state that is known to be wrong never serves, whatever a restart has lost or changed. */
+import { once } from 'node:events';
 import { cpSync, rmSync } from 'node:fs';
-import { type ApplyContext, Rejection } from '@kvd/log-library';
+import { type ApplyContext, openLog, recoverLog, Rejection } from '@kvd/log-library';
 import { test } from 'tap';
 import { filesOf } from './support/closed-logs.js';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
@@ -65,6 +66,20 @@ test('a database that was overruled is repaired after a power failure', async (t
   const reopened = await open(machine, 3);
   t.equal(await reopened.read(() => machine.state.total, PATIENT), 0);
   t.equal(await first.submit(1, PATIENT), 1);
+});
+
+test('if every replica was outvoted, the one that the operator chooses is recovered', async (t) => {
+  const { openThree, closeAll, dataOf } = await logCluster(t, 3);
+  const storage = newStorage();
+  const logs = await openThree((id) => new Account({ refused: id }, id === 1 ? storage : undefined));
+  for (const log of logs) await log.submit(9, PATIENT);
+  const stopped = Promise.all(logs.map((log) => once(log, 'error')));
+  await Promise.allSettled([1, 2, 3].map((amount) => logs[0].submit(amount, PATIENT)));
+  await stopped;
+  await closeAll();
+  await recoverLog({ data: dataOf(1) });
+  await using recovered = await openLog({ data: dataOf(1), machine: new Account({}, storage) });
+  t.equal(await recovered.submit(1, PATIENT), storage.state.total);
 });
 
 test('two databases that differ go on waiting for the third after a power failure', async (t) => {

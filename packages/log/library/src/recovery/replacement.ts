@@ -65,6 +65,8 @@ export class Replacement {
 
   private moveParts(): void {
     const { disk, staged } = this;
+    // The operator has chosen this state, and no peer could replace it.
+    disk.remove(['state-overruled']);
     for (const part of PARTS.filter((each) => staged.exists(each))) {
       // A file is replaced in one step.
       if (part === 'log' || part === 'snapshots') disk.remove([part]);
