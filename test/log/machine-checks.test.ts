@@ -1,6 +1,6 @@
 /** Slips in a machine that would silently change acknowledged data, and the starts at which its state is in doubt. */
 import { once } from 'node:events';
-import { rmSync, truncateSync } from 'node:fs';
+import { cpSync, existsSync, lstatSync, renameSync, rmSync, truncateSync } from 'node:fs';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { type ApplyContext, type Log, Rejection, replayLog, type StatePosition } from '@kvd/log-library';
@@ -147,6 +147,33 @@ test('a durableIndex() that does not advance gets no command twice, and causes a
   t.match(await warned, [
     { message: /durableIndex\(\) is 0, although the machine has accepted later commands/ },
   ]);
+});
+
+test('a durableIndex() that is forgotten for some commands gets none of them twice, also after a crash', async (t) => {
+  const { open, closeAll, dataOf } = await logCluster(t, 1);
+  const storage = emptyStorage();
+  /** Stores no index for an even amount. */
+  class Forgetful extends Stored {
+    override apply(amount: number, context: ApplyContext): number {
+      return super.apply(amount, amount % 2 === 0 ? { ...context, index: this.state.index } : context);
+    }
+  }
+  const log = await open(new Forgetful(storage));
+  for (const amount of [1, 2]) await log.submit(amount, PATIENT);
+  await until(() => existsSync(path.join(dataOf(1), 'kvd-log/snapshots/initial-snapshot')));
+  const crashed = `${dataOf(1)}-crashed`;
+  cpSync(dataOf(1), crashed, { recursive: true, filter: (file) => !lstatSync(file).isSocket() });
+  const storageAtCrash = { ...storage };
+  await closeAll();
+  t.equal(await (await open(new Forgetful(storage))).submit(11, PATIENT), 14);
+  await closeAll();
+  const current = new Forgetful(storage);
+  await open(current);
+  t.equal(current.restores, 0, 'a machine whose index is current is not rebuilt');
+  await closeAll();
+  rmSync(dataOf(1), { recursive: true });
+  renameSync(crashed, dataOf(1));
+  t.equal(await (await open(new Forgetful(storageAtCrash))).submit(11, PATIENT), 14);
 });
 
 test('a restore() that ends before its chunks is refused, and never replaces the state later', async (t) => {

@@ -1,6 +1,6 @@
 /** The table `migrations`: each function runs once on each state, and a program that would change the past is refused. */
 import type * as library from '@kvd/log-library';
-import { type Log, replayLog, type StatePosition } from '@kvd/log-library';
+import { type ClientsOptions, type Log, openLog, replayLog, type StatePosition } from '@kvd/log-library';
 import { test } from 'tap';
 import { releasedLogLibrary } from '../support/released.js';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
@@ -67,19 +67,36 @@ test('a program that would repeat a change of version with other migrations is r
   t.equal(await totalAt(5, await open(machine), machine), 9255);
 });
 
-test('a read is told the version in effect, and not that of its program', async (t) => {
-  const { open, openThree } = await logCluster(t, 3);
+test('reads, queries and check are told the version in effect, and not that of their program', async (t) => {
+  const { open, openThree, optionsOf } = await logCluster(t, 3);
   const [first, ...others] = await openThree(() => new Counter());
   await first.submit(9, PATIENT);
   await first.close();
   const machine = program(2, [2]);
-  const log = await open(machine, 1);
+  const checked: number[] = [];
+  const clients: ClientsOptions = {
+    check(_command, _caller, { version }) {
+      checked.push(version);
+      return false;
+    },
+    queries: { version: (_args, _caller, { version }) => version },
+  };
+  await using log = await openLog({ ...optionsOf(1), machine, clients });
+  const callAsClient = async (): Promise<unknown> => {
+    const post = (route: string) =>
+      fetch(`http://${log.address}/v1/log/${route}`, { method: 'POST', body: '1' });
+    await (await post('commands')).text();
+    return (await post('queries/version')).json();
+  };
   t.strictSame(await log.read(({ version }) => [version, machine.state.total], PATIENT), [1, 9]);
+  t.match(await callAsClient(), { result: 1 });
   for (const [at, other] of others.entries()) {
     await other.close();
     await open(program(2, [2]), at + 2);
   }
   t.equal(await totalAt(2, log, machine), 92);
+  t.match(await callAsClient(), { result: 2 });
+  t.strictSame(checked, [1, 2]);
 });
 
 test('a migration that upgrade() of release 0.11.0 has made is repeated from the table', async (t) => {

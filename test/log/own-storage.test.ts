@@ -24,8 +24,8 @@ function filesOf(data: string, prefix: string): string[] {
   return names.filter((name) => path.basename(name).startsWith(prefix)).map((name) => path.join(data, name));
 }
 
-test('the machine gets exactly what its storage lacks', async (t) => {
-  const { open, closeAll } = await logCluster(t, 1, { snapshotSlots: 200 });
+test('the machine gets exactly what its storage lacks, or is rebuilt if that has gone back', async (t) => {
+  const { open, closeAll, dataOf } = await logCluster(t, 1, { snapshotSlots: 200 });
   const log = await open(new Stored());
   while ((await log.status()).snapshotIndex === 0) await log.submit(1);
   for (const id of ['a', 'b', 'c']) await log.submit(1, { id });
@@ -38,6 +38,10 @@ test('the machine gets exactly what its storage lacks', async (t) => {
   };
   const rebuilt = { restores: 1, applied: index - snapshotIndex };
   t.strictSame(await start(storedThrough(index)), { restores: 0, applied: 0 });
+  t.strictSame(await start(storedThrough(index - 2)), rebuilt);
+  t.comment('a power failure takes the last commits, and the notes about them');
+  await closeAll();
+  for (const file of filesOf(dataOf(1), 'applied-')) rmSync(file);
   t.strictSame(await start(storedThrough(index - 2)), { restores: 0, applied: 2 });
   t.strictSame(await start(storedThrough(snapshotIndex - 1)), rebuilt);
 

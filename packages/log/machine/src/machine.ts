@@ -129,7 +129,7 @@ export interface Machine<Command = unknown, Result = unknown> {
    * atomically with the command's changes. It is called once, when the log is opened, and only later commands are applied.
    *
    * A machine that is behind the log's latest snapshot is restored from it, as is one whose `restore()` was interrupted,
-   * and one whose index has not advanced since the last start although it has accepted commands, which also causes a process warning.
+   * and one whose index precedes a command that it has accepted, which also causes a process warning.
    * One that is ahead of the log is refused, and left unchanged.
    */
   durableIndex?(): number | Promise<number>;

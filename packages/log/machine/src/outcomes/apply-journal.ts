@@ -2,8 +2,8 @@
  * Keeps what a crash would otherwise lose about the commands that apply() has received since the last snapshot:
  *
  *     outcomes-N   the outcomes of commands with an id, for a machine with storage of its own, which a start does not apply again
- *     applied-N    the agreed outcomes and this replica's votes (outcome-ledger.ts), and which slots were applied before the log on
- *                  disk had them as chosen
+ *     applied-N    the agreed outcomes and this replica's votes (outcome-ledger.ts), which slots were applied before the log on
+ *                  disk had them as chosen, and the last command that has changed a machine's own storage
  *     disputed-1   a vote that differs from another replica's
  *
  * A write costs more than applying a small slot, so the blocks of `applied-N` wait in memory for flush().
@@ -24,9 +24,10 @@ import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec } from './outcome-run
 
 export const APPLIED_PREFIX = 'applied-';
 export const DISPUTED_PREFIX = 'disputed-';
-const KIND = { outcome: 1, chosen: 2, agreed: 3, value: 4, votes: 5 } as const;
+const KIND = { outcome: 1, chosen: 2, agreed: 3, value: 4, votes: 5, changed: 6 } as const;
 const outcomeCodec = record('outcome', { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) });
 const chosenCodec = record('chosen', { slot: uint('slot'), checksum: uint('checksum') });
+const changedCodec = uint('index');
 /** Only release 0.10.0 has written these. */
 const chosenValueCodec = record('chosen value', { slot: uint('slot'), value: valueCodec });
 
@@ -51,6 +52,7 @@ export interface JournalPosition {
 
 export class ApplyJournal {
   recovered = new JournalContents();
+  private changedIndex = 0;
   private readonly outcomeFiles: JournalFiles;
   private readonly appliedFiles: JournalFiles;
   private unwrittenSlots: Decoded<typeof chosenCodec>[] = [];
@@ -75,6 +77,7 @@ export class ApplyJournal {
     });
     await this.appliedFiles.recover(({ kind, body }) => {
       if (kind === KIND.votes) votes.add(decodeAs(runsCodec, body, 'runs'));
+      else if (kind === KIND.changed) this.changedIndex = decodeAs(changedCodec, body, 'index');
       else if (kind === KIND.agreed) {
         const runs = decodeAs(runsCodec, body, 'runs');
         agreed.add(runs);
@@ -94,6 +97,18 @@ export class ApplyJournal {
     this.outcomeFiles.appendAll(
       outcomes.map((each) => ({ kind: KIND.outcome, body: encodeAs(outcomeCodec, each) })),
     );
+  }
+
+  /** Called once the machine has committed the command, and before its caller gets the result. */
+  writeChangedIndex(index: number): void {
+    if (index !== this.changedIndex)
+      this.appliedFiles.appendAll([{ kind: KIND.changed, body: encodeAs(changedCodec, index) }]);
+    this.changedIndex = index;
+  }
+
+  /** True if the machine has accepted a command after this one. Release 0.11.0 has noted that in the name of a file. */
+  async hasChangeAfter(index: number): Promise<boolean> {
+    return this.changedIndex > index || (await this.files.list()).includes(`changed-after-${index}`);
   }
 
   /** For a slot that the log on disk does not record as chosen yet. */

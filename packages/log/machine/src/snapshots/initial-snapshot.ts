@@ -51,10 +51,10 @@ export class InitialSnapshot {
 
   /**
    * Called at a start without a regular snapshot. Restores the file if necessary, or else takes the machine to be in its
-   * initial state. `isStuck`: durableIndex() has not advanced. `mayRebuild`: the log can replace a machine's own storage.
+   * initial state. `isLagging`: durableIndex() precedes an accepted command. `mayRebuild`: the log can replace a machine's own storage.
    * @throws MachineError, KvdError KVD_BAD_REQUEST
    */
-  async open({ isStuck, mayRebuild }: { isStuck: boolean; mayRebuild: boolean }): Promise<void> {
+  async open({ isLagging, mayRebuild }: { isLagging: boolean; mayRebuild: boolean }): Promise<void> {
     const { ports, driver } = this.parts;
     const names = await ports.files.list();
     const isNew = ports.log.recovered.chosenThrough === 0;
@@ -62,7 +62,7 @@ export class InitialSnapshot {
       await writeFile(ports.files, SHARES_INITIAL_STATE, []);
     this.sharesInitialState = isNew || names.includes(SHARES_INITIAL_STATE);
 
-    const isInDoubt = isStuck || driver.isRestoring || driver.mayMigrateFirstState;
+    const isInDoubt = isLagging || driver.isRestoring || driver.mayMigrateFirstState;
     const needsRestore = !driver.hasOwnStorage || (isInDoubt && mayRebuild);
     if (names.includes(INITIAL_SNAPSHOT) && (!needsRestore || (await this.restoreFile(INITIAL_SNAPSHOT))))
       return;

@@ -36,7 +36,6 @@ import { type MemberRank, SnapshotSchedule } from '../snapshots/snapshot-schedul
 import { SnapshotStore } from '../snapshots/snapshot-store.js';
 import { SnapshotWriter } from '../snapshots/snapshot-writer.js';
 import type { StateParts } from '../snapshots/state-parts.js';
-import { StuckIndexDetector } from '../driver/stuck-index-detector.js';
 
 const APPLY_SLICE_MS = 10;
 
@@ -56,7 +55,6 @@ export class MachineState implements StateMachine, StateParts {
   readonly initial: InitialSnapshot;
   readonly sessionIdleMs: number;
   private readonly hasher: ContentHasher;
-  private readonly stuckIndex: StuckIndexDetector;
   private applier: SlotApplier;
   /** The tables that reloads have replaced, until the metadata has caught up with the machine. */
   private readonly earlierIds: IdTable[] = [];
@@ -109,7 +107,6 @@ export class MachineState implements StateMachine, StateParts {
     this.loader = new SnapshotLoader(this, this.writer, (metadata) => this.onLoaded(metadata));
     this.initial = new InitialSnapshot(this, this.loader, this.writer);
     this.hasher = new ContentHasher(this.driver, ports);
-    this.stuckIndex = new StuckIndexDetector(this.driver, ports);
     this.applier = this.createApplier();
   }
 
@@ -118,12 +115,26 @@ export class MachineState implements StateMachine, StateParts {
     await this.commands.open(Number.POSITIVE_INFINITY);
     await this.outcomes.recover();
     if (this.driver.hasHash) await this.agreedHash.recover();
-    const isStuck = await this.stuckIndex.check();
+    const isLagging = await this.isDurableIndexLagging();
     // Nothing tells which state a machine in memory is in. One with storage need not store the index of a rejected command.
-    await this.loader.load(this.driver.hasOwnStorage && !isStuck ? 'changedIndex' : 'always');
+    await this.loader.load(this.driver.hasOwnStorage && !isLagging ? 'changedIndex' : 'always');
     const mayRebuild = this.ports.log.recovered.truncatedThrough === 0 && this.options.hasLostLog !== true;
-    if (this.snapshots.latest === null) await this.initial.open({ isStuck, mayRebuild });
+    if (this.snapshots.latest === null) await this.initial.open({ isLagging, mayRebuild });
     if (this.isStoredBeforeJoining) this.guard.base = 'snapshot-before-joining';
+  }
+
+  /**
+   * Rule: a machine whose durableIndex() precedes a command that it has accepted is restored from a snapshot.
+   * Why: it may have that command's changes without its index, and would apply it twice. A correct machine reports the same after
+   *   its storage has lost the command, so it is not refused. A restore is right in both cases.
+   */
+  private async isDurableIndexLagging(): Promise<boolean> {
+    const { hasOwnStorage, isRestoring, index } = this.driver;
+    if (!hasOwnStorage || isRestoring || !(await this.journal.hasChangeAfter(index))) return false;
+    this.ports.onWarning?.(
+      `durableIndex() is ${index}, although the machine has accepted later commands, so it is rebuilt from a snapshot. Unless its storage has lost them, make it store the index together with each command's changes`,
+    );
+    return true;
   }
 
   /** Resolves when the machine is no longer in use. */
@@ -338,6 +349,10 @@ export class MachineState implements StateMachine, StateParts {
         cause instanceof MachineError ? cause : new MachineError(`slot ${slot} cannot be applied`, { cause }),
       );
       return null;
+    } finally {
+      // After a transaction that has failed, the driver's index has gone back.
+      if (this.driver.hasOwnStorage)
+        this.journal.writeChangedIndex(Math.min(this.metadata.head.changedIndex, this.driver.index));
     }
   }
 
@@ -345,7 +360,6 @@ export class MachineState implements StateMachine, StateParts {
     this.unfinishedSlot = null;
     if (this.metadata.head.slot === this.agreedHash.last.slot) this.checkAgreedHash();
     this.schedule.onApplied(value);
-    this.stuckIndex.onApplied(this.metadata.head.changedIndex);
     const isReplaying = this.appliedThrough < this.ports.log.recovered.chosenThrough;
     if (this.earlierIds.length === 0 || this.index < this.driver.index || isReplaying) return;
     this.earlierIds.length = 0;

@@ -50,12 +50,6 @@ export class LogSocket extends ReplicaSocket<LogSocketEvents> implements Respons
         'KVD_WRONG_CLUSTER',
         `${this.address}: this is the key-value store, not a kvd/log cluster: use connect()`,
       );
-    // Release 0.10.0 answers every unknown path in this way. The client must not take it for another cluster.
-    if (isFromLog && code === 'KVD_WRONG_CLUSTER')
-      return new KvdError(
-        'KVD_NOT_FOUND',
-        `${this.address}: this replica serves no clients: upgrade it to release 0.11.0`,
-      );
     return super.errorOfRefusal(refusal);
   }
 }
