@@ -52,6 +52,8 @@ export const LOG_CAPABILITIES = {
   'one-initial-state': 14,
   /** A replica of `kvd/log` takes the requests of clients that cancel a query. */
   'query-cancellation': 14,
+  /** A replica of `kvd/log` sends a copy of its state to a client. */
+  'client-snapshots': 14,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

@@ -39,7 +39,7 @@ export { MigrationTable } from './driver/migrations.js';
 export { ClientSessions } from './deduplication/client-sessions.js';
 export { isMirrorFile } from './command-index/index-files.js';
 export { MachineState } from './state/machine-state.js';
-export { headIn } from './snapshots/snapshot-file.js';
+export { headIn, machineBytesIn } from './snapshots/snapshot-file.js';
 export { decodeValue, encodeValue } from '@kvd/protocol/machine';
 export { entryCodec, machinePeerCodec } from './wire.js';
 export { untilAborted } from './until-aborted.js';

@@ -115,6 +115,7 @@ export type {
   LogEntriesOptions,
   LogSubmitOptions,
 } from './log/log-client.js';
+export type { LogSnapshot } from './log/snapshot-reader.js';
 export type { MirrorChange } from './mirror/latest-changes.js';
 export type { Mirror, MirrorOptions } from './mirror/mirror.js';
 export { CONNECT_OPTIONS, parseEndpoints, tlsFor } from './checks.js';

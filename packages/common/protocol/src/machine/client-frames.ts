@@ -8,7 +8,7 @@
  *     [2, requestId, response]      from the replica. Id 0 is an error that ends the connection
  */
 import { KvdError } from '../errors.js';
-import { IDEMPOTENCY_KEY_BYTES_MAX, PAGE_ENTRIES_MAX, VALUE_BYTES_MAX } from '../limits.js';
+import { IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, VALUE_BYTES_MAX } from '../limits.js';
 import {
   bin,
   bool,
@@ -90,6 +90,14 @@ const entryCodec = record('entry', {
 });
 export type EncodedEntry = Decoded<typeof entryCodec>;
 
+/** A part of the bytes of a machine's snapshot(), with the position and the version of that snapshot. */
+const chunkCodec = record('chunk', {
+  index: uint('index'),
+  version: uint('version'),
+  bytes: bin('chunk', PAGE_BYTES_MAX),
+});
+export type SnapshotChunk = Decoded<typeof chunkCodec>;
+
 const REQUESTS = {
   'open-session': [1, { key: sessionFields.key }],
   submit: [
@@ -125,6 +133,8 @@ const REQUESTS = {
   'close-reader': [6, { reader: uint('reader') }],
   /** The client no longer waits for the query with this request id. Requires the capability `query-cancellation`. */
   'cancel-query': [7, { query: uint('request id') }],
+  /** Asks for the next page of a copy of the state. `from` counts the chunks so far. Requires the capability `client-snapshots`. */
+  'read-snapshot': [8, { reader: uint('reader'), from: uint('chunks') }],
 } as const;
 
 const RESPONSES = {
@@ -135,6 +145,8 @@ const RESPONSES = {
   entries: [3, { entries: list('entries', PAGE_ENTRIES_MAX, entryCodec), isLast: bool('is last') }],
   /** `outcome` is about this attempt alone. The indexes are those of a KvdError, or 0. */
   error: [4, { ...errorFields, index: uint('index'), nextIndex: uint('next index') }],
+  /** A page is empty while the snapshot is being written. */
+  chunks: [5, { chunks: list('chunks', PAGE_ENTRIES_MAX, chunkCodec), isLast: bool('is last') }],
 } as const;
 
 export type ClientRequest<Type extends keyof typeof REQUESTS = keyof typeof REQUESTS> = OneOf<

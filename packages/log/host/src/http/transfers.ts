@@ -85,7 +85,7 @@ export function readBody(
     // The client may have disconnected while the request was queued.
     if (request.destroyed) return onDisconnect();
     if (expectsContinue) response.writeContinue();
-    request.on('data', onData).on('end', onEnd).on('close', onDisconnect).on('error', onDisconnect);
+    request.on('data', onData).on('end', onEnd).on('close', onDisconnect);
   });
 }
 

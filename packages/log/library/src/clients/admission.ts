@@ -12,6 +12,8 @@ const MIB = 1024 * KIB;
 const CONNECTIONS_MAX = 1_000;
 export const CLIENT_SOCKETS_MAX = withReserve(CONNECTIONS_MAX);
 const READERS_MAX = 256;
+/** Each keeps a snapshot on disk, and some blocks of it in memory. */
+const SNAPSHOTS_MAX = 16;
 const TRANSFER_BYTES_MAX = 256 * MIB;
 /** With its reserve, it stays below the limit of `log.submit()`, which HTTP shares with the application. */
 const PENDING_BYTES_MAX = 40 * MIB;
@@ -41,6 +43,7 @@ class SharedLimit extends CapacityLimiter {
 export class Admission {
   readonly connections = new SharedLimit(CONNECTIONS_MAX, 'connections of clients');
   readonly readers = new SharedLimit(READERS_MAX, 'readers of entries');
+  readonly snapshots = new SharedLimit(SNAPSHOTS_MAX, 'clients that are copying the state');
   readonly pendingBytes = new SharedLimit(PENDING_BYTES_MAX, 'bytes of pending calls');
   readonly transfers = new TransferBudget(TRANSFER_BYTES_MAX);
 }

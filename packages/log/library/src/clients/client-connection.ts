@@ -7,7 +7,7 @@
  */
 import type { Duplex } from 'node:stream';
 import { noRoomError } from '@kvd/host';
-import type { UncertainLogEntry, RemoteClient, Respond, SessionRequest } from '@kvd/machine';
+import type { RemoteClient, Respond, SessionRequest } from '@kvd/machine';
 import { CLUSTER_VERSION, type ClientHello, KvdError, TIMEOUT_MS_MAX, type Welcome } from '@kvd/protocol';
 import {
   bytesOfCall,
@@ -15,27 +15,23 @@ import {
   type ClientResponse,
   decodeClientRequests,
   decodeUntrustedValue,
-  type EncodedEntry,
   encodeClientResponse,
   encodeLogWelcome,
   encodeOutcome,
   encodeReturned,
-  encodeValue,
   errorResponseOf,
   type RequestHandler,
 } from '@kvd/protocol/machine';
 import {
   AcceptedConnection,
-  clearTimeout,
   type CloseCause,
   type LivenessCheck,
   performance,
-  setTimeout,
   type WebSocket,
 } from '@kvd/socket';
 import { CALL_OVERHEAD_BYTES, CONNECTION_CALLS_MAX } from './admission.js';
 import { type Client, type ClientService, errorForClient } from './client-service.js';
-import { type EntryCursor, IDLE_PAGE_MS } from './entry-cursor.js';
+import { ConnectionReaders } from './connection-readers.js';
 import type { RunningQuery } from './query-runner.js';
 
 const MIB = 1024 * 1024;
@@ -49,10 +45,6 @@ const LIMITS = {
   /** Only asynchronous queries and pages of entries can get this far. */
   unreadBytesMax: 64 * MIB,
 };
-/** A reader that asks for no page for this long is closed. Its next request opens it again. */
-const READER_IDLE_MS = 30_000;
-/** What an entry takes besides its command and its id. */
-const ENTRY_OVERHEAD_BYTES = 40;
 
 export interface ConnectionHost {
   readonly service: ClientService;
@@ -61,19 +53,11 @@ export interface ConnectionHost {
   onClosed(connection: ClientConnection, problem: string | null): void;
 }
 
-interface Reader {
-  readonly cursor: EntryCursor<EncodedEntry>;
-  /** The `from` of the request that continues it. */
-  from: number;
-  /** Null while a request waits. */
-  idleTimer: NodeJS.Timeout | null;
-}
-
 export class ClientConnection extends AcceptedConnection implements RemoteClient, RequestHandler {
   #callsInFrame = 0;
   /** By request id. */
   readonly #queries = new Map<number, RunningQuery>();
-  readonly #readers = new Map<number, Reader>();
+  readonly #readers: ConnectionReaders;
 
   constructor(
     private readonly host: ConnectionHost,
@@ -87,6 +71,7 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
       owner: client.quota.owner,
       ...LIMITS,
     });
+    this.#readers = new ConnectionReaders(host.service, client);
     this.sendFrame(encodeLogWelcome(host.welcome));
   }
 
@@ -116,7 +101,7 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
     if (this.#queries.has(requestId))
       throw new KvdError('KVD_BAD_FRAME', `request id ${requestId} is in use`);
     if (request.type === 'close-reader' || request.type === 'cancel-query') {
-      if (request.type === 'close-reader') this.#closeReader(request.reader);
+      if (request.type === 'close-reader') this.#readers.close(request.reader);
       else this.#queries.get(request.query)?.cancel();
       return this.#respond(requestId, { type: 'outcomes', outcomes: [] });
     }
@@ -140,7 +125,7 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
     const fail = (error: unknown): void => respond(errorResponseOf(errorForClient(error)));
     try {
       if (request.type === 'query') this.#query(requestId, request, respond);
-      else if (request.type === 'read-entries') this.#readEntries(request).then(respond, fail);
+      else if ('reader' in request) this.#readers.read(request).then(respond, fail);
       else this.#serveSession(request, respond);
     } catch (error) {
       fail(error);
@@ -172,7 +157,7 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
   }
 
   protected onClosed(cause: CloseCause, reason: string): void {
-    for (const id of this.#readers.keys()) this.#closeReader(id);
+    this.#readers.closeAll();
     for (const query of this.#queries.values()) query.cancel();
     this.host.onClosed(this, cause === 'left' ? null : reason);
   }
@@ -217,45 +202,6 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
     this.#queries.set(requestId, query);
   }
 
-  async #readEntries({
-    reader: id,
-    from,
-    follow,
-    unknownOutcomes,
-  }: ClientRequest<'read-entries'>): Promise<ClientResponse> {
-    let reader = this.#readers.get(id);
-    if (reader?.from !== from || reader.idleTimer === null) {
-      this.#closeReader(id);
-      const options = { ...(from > 0 && { from }), follow, unknownOutcomes };
-      reader = {
-        cursor: this.host.service.openCursor(this.client, options, encodeEntry),
-        from,
-        idleTimer: null,
-      };
-      this.#readers.set(id, reader);
-    }
-    clearTimeout(reader.idleTimer ?? undefined);
-    reader.idleTimer = null;
-    try {
-      const { items: entries, isLast } = await reader.cursor.take(IDLE_PAGE_MS);
-      this.host.service.metrics.calls.entries += entries.length;
-      reader.from = (entries.at(-1)?.index ?? from - 1) + 1;
-      if (this.#readers.get(id) === reader)
-        reader.idleTimer = setTimeout(() => this.#closeReader(id), READER_IDLE_MS);
-      return { type: 'entries', entries, isLast };
-    } catch (error) {
-      if (this.#readers.get(id) === reader) this.#closeReader(id);
-      throw error;
-    }
-  }
-
-  #closeReader(id: number): void {
-    const reader = this.#readers.get(id);
-    this.#readers.delete(id);
-    clearTimeout(reader?.idleTimer ?? undefined);
-    reader?.cursor.close();
-  }
-
   #respond(requestId: number, response: ClientResponse): void {
     if (!this.maySend()) return;
     if (response.type === 'error') this.host.service.metrics.onError(response.code);
@@ -266,17 +212,4 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
 function payloadBytesOf(request: ClientRequest): number {
   if (request.type === 'query') return request.args.length;
   return request.type === 'submit' ? request.calls.reduce((sum, call) => sum + bytesOfCall(call), 0) : 0;
-}
-
-function encodeEntry({
-  index,
-  timeMs,
-  version,
-  id = '',
-  rejected,
-  command,
-}: UncertainLogEntry): readonly [EncodedEntry, number] {
-  const bytes = encodeValue(command);
-  const entry = { index, timeMs, version, id, rejected: rejected ?? null, command: bytes };
-  return [entry, ENTRY_OVERHEAD_BYTES + bytesOfCall({ id, bytes })];
 }

@@ -1,13 +1,13 @@
-/** What WebSocket and HTTP clients share: the application's `check`, `queries` and `entries`, and the limits. */
+/** What WebSocket and HTTP clients share: the application's guards and queries, and the limits. */
 import { isPromise } from 'node:util/types';
-import type { UncertainLogEntry, MachineReplica } from '@kvd/machine';
+import type { MachineReplica } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol';
 import { refusalOf } from '@kvd/protocol/machine';
 import { Admission, type ConnectionQuota } from './admission.js';
 import type { CallbackFailures } from './callback-failures.js';
 import { ClientMetrics } from './client-metrics.js';
-import { type CursorOptions, EntryCursor } from './entry-cursor.js';
 import type { Caller, ClientsOptions } from './options.js';
+import { type CursorSource, PageCursor } from './page-cursor.js';
 import { QueryRunner } from './query-runner.js';
 
 /** A message is read from the socket, joined and decoded, or is kept as a result, encoded and joined. No pool has those buffers. */
@@ -78,36 +78,33 @@ export class ClientService {
   }
 
   /** The caller must close the cursor. @throws KvdError KVD_FORBIDDEN, KVD_OVERLOADED, KVD_UNAVAILABLE */
-  openCursor<Item>(
+  openCursor<Item, Value>(
     { caller, quota: { owner } }: Client,
-    options: CursorOptions,
-    encode: (entry: UncertainLogEntry) => readonly [Item, number],
-  ): EntryCursor<Item> {
-    this.#checkMayRead(caller);
-    const {
-      replica,
-      admission: { readers, transfers },
-    } = this;
-    readers.check(owner);
-    readers.add(owner, 1);
-    return new EntryCursor(replica, options, encode, {
-      pool: transfers.output,
+    source: CursorSource<Item, Value>,
+  ): PageCursor<Item> {
+    this.#checkMayRead(caller, source.guard);
+    const { replica, admission } = this;
+    const limit = source.guard === 'snapshot' ? admission.snapshots : admission.readers;
+    limit.check(owner);
+    return new PageCursor(replica, source, {
+      pool: admission.transfers.output,
       owner,
-      onClosed: () => readers.add(owner, -1),
+      onClosed: limit.acquire(owner),
     });
   }
 
-  #checkMayRead(caller: Caller): void {
+  #checkMayRead(caller: Caller, guard: CursorSource<unknown, unknown>['guard']): void {
+    const name = `clients.${guard}`;
     let answer: unknown;
     try {
-      answer = this.#options.entries === undefined ? false : this.#options.entries(caller);
+      answer = this.#options[guard] === undefined ? false : this.#options[guard](caller);
     } catch (error) {
-      throw new KvdError('KVD_FORBIDDEN', this.#failures.errorFor(error, 'clients.entries', caller).message);
+      throw new KvdError('KVD_FORBIDDEN', this.#failures.errorFor(error, name, caller).message);
     }
     if (answer !== true)
       throw new KvdError(
         'KVD_FORBIDDEN',
-        `the replica's option clients.entries does not allow this caller to read the commands${mistakeIn(answer, 'it')}`,
+        `the replica's option ${name} does not allow this caller${mistakeIn(answer, 'it')}`,
       );
   }
 }

@@ -30,7 +30,8 @@ import { performance } from '@kvd/socket';
 import { pathOf, timeoutOf } from '../admin/request.js';
 import { CALL_OVERHEAD_BYTES } from './admission.js';
 import { type Client, type ClientService, errorForClient } from './client-service.js';
-import { type CursorOptions, IDLE_PAGE_MS } from './entry-cursor.js';
+import { type CursorOptions, entrySource } from './cursor-sources.js';
+import { IDLE_PAGE_MS } from './page-cursor.js';
 
 const PREFIX = '/v1/log/';
 const COMMANDS_PATH = '/v1/log/commands';
@@ -199,7 +200,7 @@ function query(call: HttpCall, name: string, body: Buffer, timeoutMs: number): P
 /** An error before the first page is thrown, and a later one is an event of type `ended`. */
 async function streamEntries(call: HttpCall): Promise<void> {
   const { service, client, request, response } = call;
-  const cursor = service.openCursor(client, cursorOptionsOf(request), eventOf);
+  const cursor = service.openCursor(client, entrySource(cursorOptionsOf(request), eventOf));
   const stream = new EventStream(call);
   response.once('close', () => cursor.close());
   try {

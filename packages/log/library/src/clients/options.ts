@@ -44,9 +44,12 @@ export interface ClientsOptions {
     | undefined;
   /** Returns true if the caller may read all commands, with `entries()`. Default: nobody may. */
   readonly entries?: ((caller: Caller) => boolean) | undefined;
+  /** Returns true if the caller may copy the whole state, with `snapshot()`. Default: nobody may. */
+  readonly snapshot?: ((caller: Caller) => boolean) | undefined;
 }
 
-const NAMES = ['check', 'queries', 'entries'];
+const READ_GUARDS = ['entries', 'snapshot'] as const;
+const NAMES = ['check', 'queries', ...READ_GUARDS];
 
 /** @throws StartError */
 export function checkClientsOptions(clients: ClientsOptions | undefined): void {
@@ -56,16 +59,19 @@ export function checkClientsOptions(clients: ClientsOptions | undefined): void {
   const unknown = Object.keys(clients).find((name) => !NAMES.includes(name));
   if (unknown !== undefined)
     throw badUsage(`clients has no option '${unknown}'; valid options: ${NAMES.join(', ')}`);
-  const { check, queries = {}, entries } = clients as Partial<Record<keyof ClientsOptions, unknown>>;
+  const { check, queries = {} } = clients as Partial<Record<keyof ClientsOptions, unknown>>;
   if (typeof check !== 'function')
     throw badUsage(
       'clients.check is required: a function that returns true for a command that apply() can handle',
     );
   if (isAsyncFunction(check)) throw badUsage('clients.check must be synchronous');
-  if (entries !== undefined && (typeof entries !== 'function' || isAsyncFunction(entries)))
-    throw badUsage(
-      'clients.entries must be a synchronous function, which returns true for a caller that may read the commands',
-    );
+  for (const name of READ_GUARDS) {
+    const guard: unknown = clients[name];
+    if (guard !== undefined && (typeof guard !== 'function' || isAsyncFunction(guard)))
+      throw badUsage(
+        `clients.${name} must be a synchronous function, which returns true for a caller that may call ${name}()`,
+      );
+  }
   if (typeof queries !== 'object' || queries === null || Symbol.iterator in queries)
     throw badUsage('clients.queries must be an object with a function for each name');
   for (const [name, query] of Object.entries(queries))

@@ -20,8 +20,9 @@ import {
 import { HANDSHAKE_MS } from '../connection/first-connection.js';
 import { LogCall } from '../core/log-call.js';
 import type { ConnectOptions, OperationOptions } from '../options.js';
-import { EntryFollower, type Page } from './entry-follower.js';
 import { LogDriver } from './log-driver.js';
+import { type Page, PageReader } from './page-reader.js';
+import { type LogSnapshot, readSnapshot } from './snapshot-reader.js';
 
 const OPTION_NAMES = [
   'endpoints',
@@ -203,16 +204,16 @@ export class LogClient<Command = unknown, Result = unknown> {
     const defaultMs = follow ? Number.POSITIVE_INFINITY : driver.settings.timeoutMs;
     const timeoutMs =
       options.timeoutMs === undefined ? defaultMs : checkTimeout('timeoutMs', options.timeoutMs);
-    const follower = new EntryFollower(
+    const follower = new PageReader<'read-entries'>(
       driver,
-      { reader: ++this.#lastReader, follow, unknownOutcomes },
+      { type: 'read-entries', reader: ++this.#lastReader, from: 0, follow, unknownOutcomes },
       timeoutMs,
       signal,
     );
     let from = options.from ?? 0;
     try {
-      for (let next: Promise<Page> | null = follower.nextPage(from); next !== null;) {
-        const { entries, isLast }: Page = await next;
+      for (let next: Promise<Page<'read-entries'>> | null = follower.nextPage(from); next !== null;) {
+        const { entries, isLast }: Page<'read-entries'> = await next;
         from = (entries.at(-1)?.index ?? from - 1) + 1;
         // The next page travels while the application works on this one.
         next = isLast ? null : follower.nextPage(from);
@@ -225,6 +226,26 @@ export class LogClient<Command = unknown, Result = unknown> {
     } finally {
       follower.close();
     }
+  }
+
+  /**
+   * Copies the state, of any size, with every command that was acknowledged before the call. Continue with
+   * `entries({ from: index + 1 })`. The replica may have to write a snapshot first, which does not count toward `timeoutMs`.
+   *
+   * @throws KvdError KVD_FORBIDDEN: the replica's option `clients.snapshot` does not allow this caller. KVD_UNAVAILABLE: no replica with
+   *   a quorum answered in time. KVD_TIMEOUT: the replica cannot write a snapshot. KVD_LEVEL_TOO_LOW: all run a release before 0.12.0.
+   */
+  async snapshot(options: OperationOptions = {}): Promise<LogSnapshot> {
+    const driver = this.#driver;
+    const { timeoutMs, signal } = checkOptionNames('snapshot()', options, ['timeoutMs', 'signal']);
+    return readSnapshot(
+      new PageReader<'read-snapshot'>(
+        driver,
+        { type: 'read-snapshot', reader: ++this.#lastReader, from: 0 },
+        timeoutMs === undefined ? driver.settings.timeoutMs : checkTimeout('timeoutMs', timeoutMs),
+        checkSignal(signal),
+      ),
+    );
   }
 
   /**

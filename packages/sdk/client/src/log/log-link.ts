@@ -1,4 +1,5 @@
 /** A link to one replica of a log, with its outstanding requests. */
+import type { Capability } from '@kvd/protocol';
 import { type ClientRequest, type ClientResponse, STATUS_QUERY } from '@kvd/protocol/machine';
 import { ReplicaLink } from '../connection/replica-link.js';
 import type { Exchange, QueryChannel } from '../core/log-call.js';
@@ -55,11 +56,15 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
     return () => this.abandon(requestId);
   }
 
+  supports(capability: Capability): boolean {
+    return this.socket?.supports(capability) === true;
+  }
+
   /** The replica ends a query that nobody waits for. */
   private abandon(requestId: number): void {
     this.outstanding.delete(requestId);
-    if (this.queries.delete(requestId) && this.socket?.supports('query-cancellation') === true)
-      this.socket.send(++this.lastRequestId, { type: 'cancel-query', query: requestId });
+    if (this.queries.delete(requestId) && this.supports('query-cancellation'))
+      this.socket?.send(++this.lastRequestId, { type: 'cancel-query', query: requestId });
   }
 
   /** Sends the requests of this turn now. */

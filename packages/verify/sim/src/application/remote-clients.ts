@@ -268,13 +268,7 @@ class Connection implements LogChannel, RemoteClient {
 
   private serve(requestId: number, request: ClientRequest): void {
     const { replica, machine } = this.host;
-    if (
-      replica === null ||
-      machine === null ||
-      request.type === 'read-entries' ||
-      request.type === 'cancel-query' ||
-      request.type === 'close-reader'
-    )
+    if (replica === null || machine === null || request.type === 'cancel-query' || 'reader' in request)
       return;
     const respond = (response: ClientResponse): void => this.respond(requestId, response);
     const fail = (error: unknown): void => {

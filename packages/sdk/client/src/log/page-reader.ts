@@ -1,8 +1,8 @@
 /**
- * Reads the entries of a log page by page, for `entries()` of a client. Each request names its first index, so the reader can
+ * Reads page by page, for `entries()` and `snapshot()` of a client. A request for entries names its first index, so the reader can
  * continue at any replica. It stays at one for as long as that serves it, and otherwise tries each member in turn.
  */
-import { type ErrorCode, KvdError } from '@kvd/protocol';
+import { type Capability, type ErrorCode, KvdError } from '@kvd/protocol';
 import { type ClientRequest, type ClientResponse, errorInResponse } from '@kvd/protocol/machine';
 import { sleep } from '@kvd/socket';
 import { onAbort } from '../abort.js';
@@ -11,8 +11,13 @@ import type { LogDriver } from './log-driver.js';
 import type { LogLink } from './log-link.js';
 
 const HANDSHAKE_POLL_MS = 5;
-/** These say that one replica lacks a command or its outcome. Another may have it. */
-const LACKING: ReadonlySet<ErrorCode> = new Set(['KVD_COMPACTED', 'KVD_STORAGE', 'KVD_OUTCOME_UNKNOWN']);
+/** These say that one replica lacks a command, its outcome or a capability. Another may have it. */
+const LACKING: ReadonlySet<ErrorCode> = new Set([
+  'KVD_COMPACTED',
+  'KVD_STORAGE',
+  'KVD_OUTCOME_UNKNOWN',
+  'KVD_LEVEL_TOO_LOW',
+]);
 /** These say that one replica cannot serve now. Any other error ends the reader. */
 const TEMPORARY: ReadonlySet<ErrorCode> = new Set([
   'KVD_UNAVAILABLE',
@@ -20,10 +25,16 @@ const TEMPORARY: ReadonlySet<ErrorCode> = new Set([
   'KVD_STATE_DIVERGED',
 ]);
 
-export type Page = ClientResponse<'entries'>;
-type PageRequest = ClientRequest<'read-entries'>;
+/** The response to each request for a page, and what a replica must support to know the request. */
+const KINDS = {
+  'read-entries': { response: 'entries', capability: null },
+  'read-snapshot': { response: 'chunks', capability: 'client-snapshots' },
+} as const satisfies Record<string, { response: ClientResponse['type']; capability: Capability | null }>;
 
-export class EntryFollower {
+type Kind = keyof typeof KINDS;
+export type Page<Type extends Kind> = Extract<ClientResponse, { type: (typeof KINDS)[Type]['response'] }>;
+
+export class PageReader<Type extends Kind> {
   /** The link that has served the last page, or is being tried. */
   private link: LogLink | null = null;
   private isClosed = false;
@@ -31,14 +42,22 @@ export class EntryFollower {
   /** @param timeoutMs how long it may go without a page. A replica with a quorum sends one each second, even an empty one */
   constructor(
     private readonly driver: LogDriver,
-    private readonly options: Omit<PageRequest, 'type' | 'from'>,
+    private readonly request: ClientRequest<Kind> & { readonly type: Type },
     private readonly timeoutMs: number,
     private readonly signal: AbortSignal | undefined,
   ) {}
 
   /** @throws KvdError */
-  nextPage(from: number): Promise<Page> {
-    return this.driver.whileConnecting(() => this.findPage({ type: 'read-entries', ...this.options, from }));
+  nextPage(from: number): Promise<Page<Type>> {
+    return this.driver.whileConnecting(() => this.findPage(from));
+  }
+
+  /** Asks only the replica that has sent the last page. @throws KvdError */
+  async nextPageOfSameReplica(from: number): Promise<Page<Type>> {
+    this.checkOpen();
+    const answer = await this.driver.whileConnecting(() => this.ask(this.link as LogLink, from));
+    if (answer instanceof KvdError) throw answer;
+    return answer;
   }
 
   close(): void {
@@ -46,7 +65,7 @@ export class EntryFollower {
     this.moveTo(null);
   }
 
-  private async findPage(request: PageRequest): Promise<Page> {
+  private async findPage(from: number): Promise<Page<Type>> {
     const { driver } = this;
     const startMs = driver.now();
     /** By replica id. */
@@ -55,7 +74,7 @@ export class EntryFollower {
     for (let round = 0; ; round += 1) {
       const tried = new Set(lacking.keys());
       for (const link of this.linksToTry(tried)) {
-        const answer = await this.ask(link, request);
+        const answer = await this.ask(link, from);
         if (!(answer instanceof KvdError)) return answer;
         this.moveTo(null);
         const id = link.welcome?.replicaId ?? 0;
@@ -110,18 +129,21 @@ export class EntryFollower {
     }
   }
 
-  private async ask(link: LogLink, request: PageRequest): Promise<Page | KvdError> {
+  private async ask(link: LogLink, from: number): Promise<Page<Type> | KvdError> {
     const { driver, signal } = this;
     this.moveTo(link);
     while (link.welcome === null && !link.isLost) {
       await sleep(HANDSHAKE_POLL_MS);
       this.checkOpen();
     }
+    const { response: expected, capability } = KINDS[this.request.type];
+    if (capability !== null && !link.isLost && !link.supports(capability))
+      return new KvdError('KVD_LEVEL_TOO_LOW', `${link.address} runs a release before 0.12.0: upgrade it`);
     const { promise, resolve } = Promise.withResolvers<ClientResponse | null>();
     if (link.isLost) resolve(null);
     else
       link.request(
-        request,
+        { ...this.request, from },
         { onResponse: (response) => (resolve(response), true), onLost: () => resolve(null) },
         driver.now(),
       );
@@ -130,10 +152,10 @@ export class EntryFollower {
     stopWatching?.();
     this.checkOpen();
     if (response?.type === 'error') return errorInResponse(response);
-    if (response?.type !== 'entries')
+    if (response?.type !== expected)
       return new KvdError('KVD_UNAVAILABLE', `the connection to ${link.address} has ended`);
     driver.onProgress(link, driver.now());
-    return response;
+    return response as Page<Type>;
   }
 
   private moveTo(link: LogLink | null): void {
@@ -143,7 +165,7 @@ export class EntryFollower {
     if (link !== null) link.readers += 1;
     if (former === null) return;
     former.readers -= 1;
-    const request = { type: 'close-reader', reader: this.options.reader } as const;
+    const request = { type: 'close-reader', reader: this.request.reader } as const;
     if (former.welcome !== null && !former.isLost)
       former.request(request, { onResponse: () => true, onLost: () => undefined }, driver.now());
   }

@@ -1,9 +1,9 @@
 /**
- * Turns `entries()` into pages for one remote reader. It reads one page ahead, and no further. Without room for that in the
+ * Turns a sequence, such as `entries()`, into pages for one remote reader. It reads one page ahead, and no further. Without room for that in the
  * replica's TransferBudget, it fails with KVD_OVERLOADED, and its client resumes later.
  */
 import { noRoomError } from '@kvd/host';
-import type { UncertainLogEntry, MachineReplica } from '@kvd/machine';
+import type { MachineReplica } from '@kvd/machine';
 import { KvdError, PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol';
 import { clearTimeout, setImmediate, setTimeout, type Transfer, type TransferPool } from '@kvd/socket';
 
@@ -17,10 +17,13 @@ export interface Page<Item> {
   readonly isLast: boolean;
 }
 
-export interface CursorOptions {
-  readonly from?: number | undefined;
-  readonly follow: boolean;
-  readonly unknownOutcomes: boolean;
+export interface CursorSource<Item, Value> {
+  /** The member of the option `clients` that says who may read it. */
+  readonly guard: 'entries' | 'snapshot';
+  /** False if it waits for more. */
+  readonly hasEnd: boolean;
+  open(replica: MachineReplica, signal: AbortSignal): AsyncIterable<Value>;
+  encode(value: Value): readonly [item: Item, bytes: number];
 }
 
 /** What a cursor holds of the replica's limits. */
@@ -30,7 +33,7 @@ export interface CursorQuota {
   onClosed(): void;
 }
 
-export class EntryCursor<Item> {
+export class PageCursor<Item> {
   private items: Item[] = [];
   private bytes = 0;
   /** Set when the iteration has ended, with its error if it has failed. */
@@ -40,18 +43,16 @@ export class EntryCursor<Item> {
   private readonly closed = new AbortController();
   private readonly transfer: Transfer;
 
-  /** `encode` returns an item and its size. */
   constructor(
     private readonly replica: MachineReplica,
-    options: CursorOptions,
-    private readonly encode: (entry: UncertainLogEntry) => readonly [item: Item, bytes: number],
+    source: CursorSource<Item, unknown>,
     private readonly quota: CursorQuota,
   ) {
     this.transfer = quota.pool.open(quota.owner, () => {
       this.end = { error: noRoomError() };
       this.close();
     });
-    void this.fill(options)
+    void this.fill(source)
       .then(
         () => (this.end ??= 'done'),
         (error: unknown) => (this.end ??= { error }),
@@ -84,26 +85,25 @@ export class EntryCursor<Item> {
 
   close(): void {
     if (this.closed.signal.aborted) return;
-    this.closed.abort();
+    this.closed.abort(new KvdError('KVD_CLOSED', 'the reader was closed'));
     this.items = [];
     this.onTaken?.();
     this.transfer.close();
     this.quota.onClosed();
   }
 
-  private async fill({ from, follow, unknownOutcomes }: CursorOptions): Promise<void> {
-    const { replica } = this;
+  private async fill(source: CursorSource<Item, unknown>): Promise<void> {
     // The iteration must not end before a command that was acknowledged at another replica.
-    if (!follow) await this.confirmQuorum();
-    const options = { from, follow, signal: this.closed.signal, unknownOutcomes };
-    for await (const entry of replica.entries(options)) {
-      const [item, bytes] = this.encode(entry);
-      // The iteration also keeps the part of the log that the entry is from.
+    if (source.hasEnd) await this.confirmQuorum();
+    for await (const value of source.open(this.replica, this.closed.signal)) {
+      this.closed.signal.throwIfAborted();
+      const [item, bytes] = source.encode(value);
+      // The iteration also keeps the part of the file that the value is from.
       if (!this.transfer.tryAdd(2 * bytes)) throw noRoomError();
       this.items.push(item);
       this.bytes += bytes;
       const isFull = this.bytes >= PAGE_BYTES_MAX || this.items.length === PAGE_ENTRIES_MAX;
-      // The entries that are at hand all arrive within this turn of the event loop.
+      // The values that are at hand all arrive within this turn of the event loop.
       if (this.items.length === 1) setImmediate(() => this.items.length > 0 && this.onReady?.());
       if (isFull && !this.closed.signal.aborted)
         await new Promise<void>((resolve) => (this.onTaken = resolve));
