@@ -12,6 +12,7 @@
  * bits, lowest first, and its top bit says that another follows. Without the prefix, the value is what a cluster without
  * the capability `buffer-values` expects, and its Buffers arrive as Uint8Arrays.
  */
+import { Buffer } from 'node:buffer';
 import { isDate, isUint8Array } from 'node:util/types';
 import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
 import { supports } from '../cluster-version.js';
@@ -87,9 +88,10 @@ export function prepareValue(value: unknown, what = 'the command', limits = COMM
     const text = String(value);
     return { type: 'json', length: text.length, text };
   }
-  if (isUint8Array(value) && problemOf(value) === null) {
+  const isBuffer = Buffer.isBuffer(value);
+  if (isBuffer || (isUint8Array(value) && problemOf(value) === null)) {
     const format = value.length < 2 ** 8 ? BIN_8 : value.length < 2 ** 16 ? BIN_16 : BIN_32;
-    const prefix = Buffer.isBuffer(value) ? FIRST_IS_BUFFER : NO_PREFIX;
+    const prefix = isBuffer ? FIRST_IS_BUFFER : NO_PREFIX;
     const length = checkLength(prefix.length + headerBytesOf(format) + value.length, what, limits);
     return { type: 'binary', length, prefix, bytes: value };
   }

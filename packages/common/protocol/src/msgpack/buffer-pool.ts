@@ -17,12 +17,18 @@ export interface BufferPoolOptions {
   readonly chunkBytes: number;
   /** Further free chunks are left to the garbage collector. */
   readonly freeChunksMax: number;
+  /** Fewer bytes are not worth copying into the pool. Default: 0. */
+  readonly copiedBytesMin?: number;
   /** Called with each message that its last holder has released. */
   readonly onReleased?: (bytes: Uint8Array) => void;
 }
 
 /** A chunk has room for two batches of the default size. */
-const DEFAULT_OPTIONS: BufferPoolOptions = { chunkBytes: (2048 + 64) * 1024, freeChunksMax: 24 };
+const DEFAULT_OPTIONS: BufferPoolOptions = {
+  chunkBytes: (2048 + 64) * 1024,
+  freeChunksMax: 24,
+  copiedBytesMin: 1024,
+};
 
 export class BufferPool {
   private readonly free: Chunk[] = [];

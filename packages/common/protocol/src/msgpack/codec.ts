@@ -87,12 +87,27 @@ export function decodeAs<T>(valueCodec: Codec<T>, bytes: Uint8Array, what: strin
   return value;
 }
 
+/** Most fields are integers. A table reads and writes those itself, because V8 cannot inline a call that has many targets. */
+class UintCodec implements Codec<number> {
+  readonly width = 1;
+
+  constructor(
+    readonly what: string,
+    readonly max: number,
+  ) {}
+
+  write(out: MsgpackWriter, value: number): void {
+    out.uint(value);
+  }
+
+  read(reader: MsgpackReader): number {
+    return reader.readUint(this.what, this.max);
+  }
+}
+
 /** An integer from 0 to `max`. `what` identifies the value in error messages, here and in all codecs below. */
 export function uint(what: string, max = Number.MAX_SAFE_INTEGER): Codec<number> {
-  return codec(
-    (out, value) => out.uint(value),
-    (reader) => reader.readUint(what, max),
-  );
+  return new UintCodec(what, max);
 }
 
 export function bool(what: string): Codec<boolean> {
@@ -156,6 +171,28 @@ export function list<T>(what: string, max: number, item: Codec<T>): Codec<readon
   );
 }
 
+/** For an immutable value that seldom changes. While it stays the same, its bytes are only copied or compared. */
+export function memoized<T extends object>(inner: Codec<T>): Codec<T> {
+  const ownWriter = new MsgpackWriter(false, Buffer.allocUnsafeSlow(0));
+  const encode = (value: T): { readonly value: T; readonly bytes: Uint8Array } => {
+    ownWriter.begin();
+    inner.write(ownWriter, value);
+    return { value, bytes: ownWriter.finish() };
+  };
+  let last: ReturnType<typeof encode> | undefined;
+  return codec(
+    (out, value) => {
+      if (last === undefined || last.value !== value) last = encode(value);
+      out.raw(last.bytes);
+    },
+    (reader) => {
+      if (last === undefined || !reader.skipIfNext(last.bytes)) last = encode(inner.read(reader));
+      return last.value;
+    },
+    inner.width,
+  );
+}
+
 /** Fields that are inlined into the enclosing array. */
 export function fields<T extends object>(table: Fields<T>): FieldsCodec<T> {
   return new FieldsCodec<T>(table);
@@ -171,7 +208,7 @@ export function record<T extends object>(what: string, table: Fields<T>): Codec<
     },
     (reader) => {
       reader.expectArray(inner.width, what);
-      return inner.read(reader);
+      return inner.readInto(reader, {});
     },
   );
 }
@@ -181,7 +218,11 @@ export class FieldsCodec<T extends object> implements Codec<T> {
   private readonly names: readonly (keyof T)[];
   private readonly codecs: readonly Codec<T[keyof T]>[];
 
-  constructor(table: Fields<T>) {
+  /** @param type the tag that a decoded value gets, if it is a variant of a union */
+  constructor(
+    table: Fields<T>,
+    private readonly type?: string,
+  ) {
     this.names = Object.keys(table) as (keyof T)[];
     this.codecs = this.names.map((name) => table[name]);
     this.width = this.codecs.reduce((sum, { width }) => sum + width, 0);
@@ -189,19 +230,26 @@ export class FieldsCodec<T extends object> implements Codec<T> {
 
   write(out: MsgpackWriter, value: T): void {
     const { names, codecs } = this;
-    for (let i = 0; i < names.length; i += 1) codecs[i]?.write(out, value[names[i] as keyof T]);
+    for (let i = 0; i < names.length; i += 1) {
+      const field = value[names[i] as keyof T];
+      if (codecs[i] instanceof UintCodec) out.uint(field as number);
+      else codecs[i]?.write(out, field);
+    }
   }
 
   read(reader: MsgpackReader): T {
-    return this.readInto(reader, {});
+    return this.readInto(reader, this.type === undefined ? {} : { type: this.type });
   }
 
   /** Reads the fields into `target`, and returns `target`. */
   readInto(reader: MsgpackReader, target: object): T {
     const { names, codecs } = this;
     const value = target as T;
-    for (let i = 0; i < names.length; i += 1)
-      value[names[i] as keyof T] = codecs[i]?.read(reader) as T[keyof T];
+    for (let i = 0; i < names.length; i += 1) {
+      const each = codecs[i];
+      const field = each instanceof UintCodec ? reader.readUint(each.what, each.max) : each?.read(reader);
+      value[names[i] as keyof T] = field as T[keyof T];
+    }
     return value;
   }
 }
@@ -275,11 +323,5 @@ export class Union<U extends Tagged> implements Codec<U> {
 /** The codec for the fields of one variant of a union. It adds the `type` tag to the decoded value. */
 export function typed<U extends Tagged>(type: U['type'], table: object): Codec<U> {
   // A handwritten codec sets `type` itself.
-  if ('read' in table) return table as Codec<U>;
-  const inner = fields(table as Fields<U>);
-  return codec<U>(
-    (out, value) => inner.write(out, value),
-    (reader) => inner.readInto(reader, { type }),
-    inner.width,
-  );
+  return 'read' in table ? (table as Codec<U>) : new FieldsCodec(table as Fields<U>, type);
 }

@@ -22,7 +22,6 @@ import { KvdError } from '../errors.js';
  */
 export type ReaderPurpose = 'frame' | 'request' | 'log';
 
-const TWO_TO_32 = 2 ** 32;
 /** The upper 32 bits of 2^53 - 1. */
 const SAFE_HIGH_MAX = 0x1fffff;
 const ASCII_FAST_PATH_BYTES = 40;
@@ -74,15 +73,26 @@ export class MsgpackReader {
     const start = this.at;
     const length = this.arrayLength(what);
     if (length > max) this.refuseSize(`${what}: ${length} items, at most ${max} allowed`, start);
-    if (length > this.remaining)
+    if (length > this.endOffset - this.at)
       this.refuse(`${what}: ${length} items announced, the bytes end before`, start);
     return length;
   }
 
   /** Reads an integer from 0 to `max` (2^53 - 1 by default), in any of the unsigned formats. */
   readUint(what: string, max = Number.MAX_SAFE_INTEGER): number {
-    const start = this.at;
-    const value = this.uint(what);
+    const { bytes, at: start } = this;
+    const first = bytes[start] ?? this.refuseEnd(what, start);
+    let value = first;
+    this.at = start + 1;
+    if (first >= 0x80) {
+      if (first < 0xcc || first > 0xcf) this.refuse(`${what}: a whole number of at least 0 expected`, start);
+      // The formats uint 8, 16, 32 and 64.
+      const end = start + 1 + (1 << (first - 0xcc));
+      value = 0;
+      for (let i = start + 1; i < end; i += 1) value = value * 256 + (bytes[i] ?? 0);
+      if (end > this.endOffset || value > Number.MAX_SAFE_INTEGER) this.refuseUint(what, first);
+      this.at = end;
+    }
     if (value > max) this.refuse(`${what}: ${value} is above ${max}`, start);
     return value;
   }
@@ -103,10 +113,23 @@ export class MsgpackReader {
     return false;
   }
 
+  /** Returns whether exactly these bytes come next, and reads them if so. */
+  skipIfNext(expected: Uint8Array): boolean {
+    const { bytes, at } = this;
+    for (let i = 0; i < expected.length; i += 1) if (bytes[at + i] !== expected[i]) return false;
+    this.at = at + expected.length;
+    return true;
+  }
+
   /** Reads at most `max` raw bytes. They are a view of the input: copy them if they are kept for long. */
   readBin(what: string, max: number): Uint8Array {
-    const length = this.binLength(what, max);
+    const header = this.at++;
+    const first = this.bytes[header] ?? this.refuseEnd(what, header);
+    if (first < 0xc4 || first > 0xc6) this.refuse(`${what}: binary data expected`, header);
+    // The formats bin 8, 16 and 32 have a length field of 1, 2 and 4 bytes.
+    const length = this.readBigEndian(1 << (first - 0xc4), what);
     const start = this.at;
+    if (length > max || length > this.endOffset - start) this.refuseLength(length, max, what, header);
     this.at = start + length;
     this.buffer ??= this.bytes.buffer;
     return new Uint8Array(this.buffer, this.bytes.byteOffset + start, length);
@@ -137,7 +160,7 @@ export class MsgpackReader {
   skipValue(what: string): void {
     let values = 1;
     while (values > 0) {
-      if (values > this.remaining) this.refuse(`${what}: the bytes end in the middle`, this.at);
+      if (values > this.remaining) this.refuseEnd(what, this.at);
       values += this.skipOne(what, false) - 1;
     }
   }
@@ -147,7 +170,7 @@ export class MsgpackReader {
     /** For each open array or map, how many values remain after its end. */
     const ends: number[] = [];
     for (let values = 1; values > 0;) {
-      if (values > this.remaining) this.refuse(`${what}: the bytes end in the middle`, this.at);
+      if (values > this.remaining) this.refuseEnd(what, this.at);
       const children = this.skipOne(what, true);
       if (children > 0 && ends.push(values - 1) > depthMax) return false;
       values += children - 1;
@@ -179,62 +202,50 @@ export class MsgpackReader {
     throw new KvdError(code, `${message} (byte ${offset})`);
   }
 
+  private refuseEnd(what: string, offset: number): never {
+    return this.refuse(`${what}: the bytes end in the middle`, offset);
+  }
+
+  /** For an integer that is cut short, or too large. Its format byte has been read. A uint 64 is judged half by half. */
+  private refuseUint(what: string, format: number): never {
+    if (format === 0xcf && this.readBigEndian(4, what) > SAFE_HIGH_MAX)
+      this.refuse(`${what}: above 2^53 - 1`, this.at - 5);
+    return this.refuseEnd(what, this.at);
+  }
+
+  private refuseLength(length: number, max: number, what: string, start: number): never {
+    if (length > max) this.refuseSize(`${what}: ${length} bytes, at most ${max} allowed`, start);
+    return this.refuse(`${what}: ${length} bytes announced, the bytes end before`, start);
+  }
+
   private byte(what: string): number {
-    const byte = this.bytes[this.at];
-    if (byte === undefined) this.refuse(`${what}: the bytes end in the middle`, this.at);
-    this.at += 1;
-    return byte;
+    return this.bytes[this.at++] ?? this.refuseEnd(what, this.at - 1);
   }
 
   /** Reads a big-endian number of 1, 2 or 4 bytes. */
   private readBigEndian(width: number, what: string): number {
     const at = this.at;
-    if (at + width > this.endOffset) this.refuse(`${what}: the bytes end in the middle`, at);
+    if (at + width > this.endOffset) this.refuseEnd(what, at);
     this.at = at + width;
     let value = 0;
     for (let i = at; i < at + width; i += 1) value = value * 256 + (this.bytes[i] ?? 0);
     return value;
   }
 
-  private uint(what: string): number {
-    const first = this.byte(what);
-    if (first < 0x80) return first;
-    if (first === 0xcc) return this.readBigEndian(1, what);
-    if (first === 0xcd) return this.readBigEndian(2, what);
-    if (first === 0xce) return this.readBigEndian(4, what);
-    if (first !== 0xcf) this.refuse(`${what}: a whole number of at least 0 expected`, this.at - 1);
-    const high = this.readBigEndian(4, what);
-    if (high > SAFE_HIGH_MAX) this.refuse(`${what}: above 2^53 - 1`, this.at - 5);
-    return high * TWO_TO_32 + this.readBigEndian(4, what);
-  }
-
   private arrayLength(what: string): number {
-    const first = this.byte(what);
+    const first = this.bytes[this.at++] ?? this.refuseEnd(what, this.at - 1);
     if ((first & 0xf0) === 0x90) return first & 0x0f;
     if (first === 0xdc) return this.readBigEndian(2, what);
     if (first !== 0xdd) this.refuse(`${what}: an array expected`, this.at - 1);
     return this.readBigEndian(4, what);
   }
 
-  private binLength(what: string, max: number): number {
-    const start = this.at;
-    const first = this.byte(what);
-    if (first < 0xc4 || first > 0xc6) this.refuse(`${what}: binary data expected`, start);
-    // The formats bin 8, 16 and 32 have a length field of 1, 2 and 4 bytes.
-    return this.checkLength(this.readBigEndian(1 << (first - 0xc4), what), max, what, start);
-  }
-
   private strLength(what: string, max: number, start: number): number {
     const first = this.byte(what);
-    if ((first & 0xe0) === 0xa0) return this.checkLength(first & 0x1f, max, what, start);
-    if (first < 0xd9 || first > 0xdb) this.refuse(`${what}: a string expected`, start);
-    return this.checkLength(this.readBigEndian(1 << (first - 0xd9), what), max, what, start);
-  }
-
-  private checkLength(length: number, max: number, what: string, start: number): number {
-    if (length > max) this.refuseSize(`${what}: ${length} bytes, at most ${max} allowed`, start);
-    if (length > this.remaining)
-      this.refuse(`${what}: ${length} bytes announced, the bytes end before`, start);
+    const isFixed = (first & 0xe0) === 0xa0;
+    if (!isFixed && (first < 0xd9 || first > 0xdb)) this.refuse(`${what}: a string expected`, start);
+    const length = isFixed ? first & 0x1f : this.readBigEndian(1 << (first - 0xd9), what);
+    if (length > max || length > this.endOffset - this.at) this.refuseLength(length, max, what, start);
     return length;
   }
 
@@ -307,7 +318,7 @@ export class MsgpackReader {
 
   /** Returns 0 for skipOne(): the skipped bytes contain no further values. */
   private skipBytes(length: number, what: string): 0 {
-    if (length > this.remaining) this.refuse(`${what}: the bytes end in the middle`, this.at);
+    if (length > this.remaining) this.refuseEnd(what, this.at);
     this.at += length;
     return 0;
   }

@@ -20,12 +20,16 @@ export class MsgpackWriter {
   /** The offset in the slab of the next byte to write. */
   private at = 0;
   private bytesHint = 0;
+  /** A view of the slab. Unlike the methods of Buffer, its own do not check their arguments in JavaScript. */
+  private numbers: DataView;
 
   /** @param isForClients tells codecs to omit the fields that only replicas exchange */
   constructor(
     readonly isForClients = false,
     private slab = Buffer.allocUnsafeSlow(SLAB_BYTES),
-  ) {}
+  ) {
+    this.numbers = new DataView(slab.buffer);
+  }
 
   /**
    * Begins a message. `bytesHint`: about how many bytes it will take, so that a long one is not copied while
@@ -50,7 +54,7 @@ export class MsgpackWriter {
 
   /** Writes the header of an array. The caller then writes its `length` values. */
   array(length: number): void {
-    this.reserve(HEADER_BYTES_MAX);
+    if (this.at + HEADER_BYTES_MAX > this.slab.length) this.grow(HEADER_BYTES_MAX);
     if (length < 16) this.slab[this.at++] = 0x90 | length;
     else this.header(0xdc, 0xdd, length);
   }
@@ -60,9 +64,18 @@ export class MsgpackWriter {
    * @throws KvdError KVD_INTERNAL: any other number
    */
   uint(value: number): void {
-    this.reserve(HEADER_BYTES_MAX);
-    if (value < 0x80 && value >= 0 && Number.isInteger(value)) this.slab[this.at++] = value;
-    else this.longUint(value);
+    if (!Number.isSafeInteger(value) || value < 0)
+      throw new KvdError('KVD_INTERNAL', `a whole number from 0 to 2^53 - 1 must be encoded, not ${value}`);
+    if (this.at + HEADER_BYTES_MAX > this.slab.length) this.grow(HEADER_BYTES_MAX);
+    const { slab, numbers, at } = this;
+    const width = value < 0x80 ? 0 : value < 0x100 ? 1 : value < 0x10000 ? 2 : value < TWO_TO_32 ? 4 : 8;
+    // The formats uint 8, 16, 32 and 64 are 0xcc to 0xcf.
+    slab[at] = width === 0 ? value : 0xcc + 31 - Math.clz32(width);
+    if (width === 1) slab[at + 1] = value;
+    if (width === 2) numbers.setUint16(at + 1, value);
+    if (width === 8) numbers.setUint32(at + 1, value / TWO_TO_32);
+    if (width >= 4) numbers.setUint32(at + width - 3, value);
+    this.at = at + 1 + width;
   }
 
   bool(value: boolean): void {
@@ -82,7 +95,7 @@ export class MsgpackWriter {
 
   /** Writes the header of binary data. The caller then writes its `length` bytes. */
   binHeader(length: number): void {
-    this.reserve(HEADER_BYTES_MAX);
+    if (this.at + HEADER_BYTES_MAX > this.slab.length) this.grow(HEADER_BYTES_MAX);
     if (length < 0x100) {
       this.slab[this.at++] = 0xc4;
       this.slab[this.at++] = length;
@@ -111,17 +124,17 @@ export class MsgpackWriter {
       this.slab[this.at + 1] = length;
     } else if (headerBytes === 3) {
       this.slab[this.at] = 0xda;
-      this.slab.writeUInt16BE(length, this.at + 1);
+      this.numbers.setUint16(this.at + 1, length);
     } else {
       this.slab[this.at] = 0xdb;
-      this.slab.writeUInt32BE(length, this.at + 1);
+      this.numbers.setUint32(this.at + 1, length);
     }
     this.at += headerBytes + length;
   }
 
   /** Writes a value that is encoded already. */
   raw(bytes: Uint8Array): void {
-    this.reserve(bytes.length);
+    if (this.at + bytes.length > this.slab.length) this.grow(bytes.length);
     this.slab.set(bytes, this.at);
     this.at += bytes.length;
   }
@@ -132,35 +145,14 @@ export class MsgpackWriter {
     this.at += this.slab.write(text, this.at, length, 'utf8');
   }
 
-  private longUint(value: number): void {
-    if (!Number.isSafeInteger(value) || value < 0) {
-      throw new KvdError('KVD_INTERNAL', `a whole number from 0 to 2^53 - 1 must be encoded, not ${value}`);
-    }
-    if (value < 0x100) {
-      this.slab[this.at++] = 0xcc;
-      this.slab[this.at++] = value;
-    } else if (value < TWO_TO_32) this.header(0xcd, 0xce, value);
-    else {
-      this.slab[this.at] = 0xcf;
-      this.slab.writeUInt32BE(Math.floor(value / TWO_TO_32), this.at + 1);
-      this.slab.writeUInt32BE(value >>> 0, this.at + 5);
-      this.at += 9;
-    }
-  }
-
   /** Writes the format byte `type16` and `value` in two bytes or, if it does not fit, `type32` and four bytes. */
   private header(type16: number, type32: number, value: number): void {
-    const slab = this.slab;
-    let at = this.at;
-    if (value < 0x10000) slab[at++] = type16;
-    else {
-      slab[at++] = type32;
-      slab[at++] = value >>> 24;
-      slab[at++] = value >>> 16;
-    }
-    slab[at++] = value >>> 8;
-    slab[at++] = value;
-    this.at = at;
+    const { slab, numbers, at } = this;
+    const isShort = value < 0x10000;
+    slab[at] = isShort ? type16 : type32;
+    if (isShort) numbers.setUint16(at + 1, value);
+    else numbers.setUint32(at + 1, value);
+    this.at = at + (isShort ? 3 : 5);
   }
 
   private reserve(bytes: number): void {
@@ -187,6 +179,7 @@ export class MsgpackWriter {
   protected continueIn(next: Buffer<ArrayBuffer>): void {
     this.at = this.slab.copy(next, 0, this.start, this.at);
     this.slab = next;
+    this.numbers = new DataView(next.buffer);
     this.start = 0;
   }
 }

@@ -35,6 +35,7 @@ import {
   CLUSTER_VERSION,
   list,
   MEMBERS_MAX,
+  memoized,
   type MsgpackReader,
   type MsgpackWriter,
   record,
@@ -59,32 +60,9 @@ const replicaId = uint('replica id', REPLICA_ID_MAX);
 const incarnation = identifier('incarnation');
 const role = stringEnum<MemberRole>('role', ['voter', 'learner', 'witness']);
 
-/** The ballot that was decoded last. An incarnation is the id of a replica's data directory. */
-let lastBallot: Ballot = { counter: 0, replicaId: 0, incarnation: '0'.repeat(32) };
-
-/**
- * Nearly all messages carry the same ballot, and returning the same object makes comparing it cheap. This codec is
- * handwritten because every message between replicas has a ballot.
- */
-export const ballotCodec: Codec<Ballot> = codec(
-  (out, ballot) => {
-    out.array(3);
-    out.uint(ballot.counter);
-    out.uint(ballot.replicaId);
-    incarnation.write(out, ballot.incarnation);
-  },
-  (reader) => {
-    reader.expectArray(3, 'ballot');
-    const counter = reader.readUint('ballot counter');
-    const id = reader.readUint('replica id', REPLICA_ID_MAX);
-    const incarnationId = incarnation.read(reader);
-    const isSame =
-      lastBallot.counter === counter &&
-      lastBallot.replicaId === id &&
-      lastBallot.incarnation === incarnationId;
-    if (!isSame) lastBallot = { counter, replicaId: id, incarnation: incarnationId };
-    return lastBallot;
-  },
+/** Nearly all messages and entries carry the same ballot. Decoding it to the same object also makes comparing it cheap. */
+export const ballotCodec: Codec<Ballot> = memoized(
+  record<Ballot>('ballot', { counter: uint('ballot counter'), replicaId, incarnation }),
 );
 
 /** The fields that every member has. A learner that awaits promotion has two more (`writeMember()`). */

@@ -75,7 +75,8 @@ export class PeerCodec<
     message: PeerMessage<Request, Response> | Own,
     largeWriter = sharedWriter,
   ): Uint8Array {
-    const bytes = this.isLogMessage(message) ? bytesHint(message, this.protocol) : OVERHEAD_BYTES;
+    // No message of a service has one of the types that it knows.
+    const bytes = bytesHint(message as PeerMessage, this.protocol);
     const writer = bytes >= LARGE_MESSAGE_BYTES_MIN ? largeWriter : sharedWriter;
     writer.begin(bytes);
     const fieldsCodec = this.messages.begin(writer, message);
