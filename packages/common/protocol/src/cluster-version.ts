@@ -44,6 +44,8 @@ export const LOG_CAPABILITIES = {
   'recorded-migrations': 13,
 
   // Release 0.12.0
+  /** The log on disk keeps the pointers to chosen slots in its commit records, and not in a record for each. */
+  'packed-pointers': 14,
   /** A replica of `kvd/log` that is closing asks the leader to compare the states once more. */
   'requested-comparisons': 14,
   /** The log of `kvd/log` lists the migrations with which a version began, so that a replay runs the same ones. */

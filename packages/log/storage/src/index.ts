@@ -109,6 +109,8 @@ export {
   type StoredLogHead,
   decodeEntryRecord,
   decodeHeadRecord,
+  commitsFrom,
+  decodeCommitRecord,
   decodeSealedRecord,
   recordsAfter,
   sealedKey,

@@ -112,15 +112,15 @@ function verifyEntries(
     entryCount += 1;
   };
   forEachPair(store.range(entriesFrom(recordsAfter(head) + 1)), onEntry, (readError) => {
-    const error = readError ?? countError(series.slotCount, entryCount) ?? checksumError(tallies);
+    const error = readError ?? countError(series.recordCount, entryCount) ?? checksumError(tallies);
     done(error, error === null ? loaded : null);
   });
 }
 
 /** Reads the chosen slots that are not history. Loading the log has read the later ones. */
-function* verifyVotes(store: OrderedStore, files: WalFiles, { head, sealed }: LoadedLog): Coroutine {
+function* verifyVotes(store: OrderedStore, files: WalFiles, { head, sealed, series }: LoadedLog): Coroutine {
   const { chosenThrough, gaps } = head;
-  const log = { store, files, sealed, gaps, recent: () => undefined, chosenThrough };
+  const log = { store, files, sealed, series, gaps, recent: () => undefined, chosenThrough };
   for (let fromSlot = Math.max(head.truncatedThrough, head.historyThrough) + 1; fromSlot <= chosenThrough;) {
     const query = { fromSlot, throughSlot: chosenThrough, bytesMax: PAGE_BYTES };
     let page = yield* scanLog(log, query);

@@ -15,8 +15,8 @@ export interface EntryQuery {
 }
 
 /**
- * It stops before a slot whose record is missing or damaged. The entries that `recent` returns are newer than those of
- * the database, and take precedence.
+ * It stops before a slot whose record is missing or damaged. The entries that `recent` returns have no records yet, or
+ * none at all, and take precedence.
  */
 export function collectEntries(
   store: OrderedStore,

@@ -7,7 +7,7 @@
  * The series is consecutive from `oldest` to `last`. A commit record is removed only if it is the oldest and owns nothing.
  */
 import type { Slot } from '@kvd/paxos';
-import type { CommitNumber, CommitRecord } from './log-records.js';
+import type { CommitNumber, CommitRecord, EntryPointer } from './log-records.js';
 
 /** A log of release 0.8.0 may have more records than a Map can hold, so their owners are kept in pages. */
 const PAGE_SLOTS = 256;
@@ -21,8 +21,10 @@ export class CommitSeries {
    */
   identityOwner: CommitNumber = 0;
   configurationsOwner: CommitNumber = 0;
-  /** The number of slots that have a record. */
+  /** The number of slots that have an owner. */
   slotCount = 0;
+  /** The pointers that their owners hold. Every other slot with an owner has a record. */
+  readonly pointers = new Map<Slot, EntryPointer>();
   /** The owner of each slot, or 0, and how many slots of the page have one. */
   private readonly pages = new Map<number, { readonly owners: Float64Array; count: number }>();
   /** How many records each commit record owns. A commit record that owns none is absent. */
@@ -35,22 +37,33 @@ export class CommitSeries {
   }
 
   /** Adds the next commit record, which now owns the records that it lists. */
-  add(commit: Pick<CommitRecord, 'slots' | 'identity' | 'configurations'>): void {
+  add(commit: Pick<CommitRecord, 'slots' | 'pointers' | 'identity' | 'configurations'>): void {
     this.last += 1;
-    for (const slot of commit.slots) {
-      this.setOwner(slot, this.last);
-      this.acquire();
+    const { slots, pointers, identity, configurations } = commit;
+    const count = slots.length + pointers.length + Number(identity) + Number(configurations);
+    if (count > 0) this.ownedCounts.set(this.last, count);
+    for (const slot of slots) this.setOwner(slot, this.last);
+    for (const pointer of pointers) {
+      this.setOwner(pointer.slot, this.last);
+      this.pointers.set(pointer.slot, pointer);
     }
-    if (commit.identity) {
+    if (identity) {
       this.release(this.identityOwner);
       this.identityOwner = this.last;
-      this.acquire();
     }
-    if (commit.configurations) {
+    if (configurations) {
       this.release(this.configurationsOwner);
       this.configurationsOwner = this.last;
-      this.acquire();
     }
+  }
+
+  /** The number of slots that have a record of their own. */
+  get recordCount(): number {
+    return this.slotCount - this.pointers.size;
+  }
+
+  hasRecord(slot: Slot): boolean {
+    return !this.pointers.has(slot) && this.ownerOf(slot) !== undefined;
   }
 
   /** The commit record that last wrote the slot's entry; undefined if the log has no such entry. */
@@ -83,17 +96,15 @@ export class CommitSeries {
     const page = this.pages.get(number) ?? { owners: new Float64Array(PAGE_SLOTS), count: 0 };
     const previous = page.owners[slot % PAGE_SLOTS] as CommitNumber;
     const added = Math.sign(owner) - Math.sign(previous);
-    this.release(previous);
+    if (previous !== 0) {
+      this.release(previous);
+      this.pointers.delete(slot);
+    }
     page.owners[slot % PAGE_SLOTS] = owner;
     page.count += added;
     this.slotCount += added;
     if (page.count > 0) this.pages.set(number, page);
     else this.pages.delete(number);
-  }
-
-  /** Counts one more record as owned by the latest commit record. */
-  private acquire(): void {
-    this.ownedCounts.set(this.last, this.ownedCount(this.last) + 1);
   }
 
   private release(commitNumber: CommitNumber): void {

@@ -6,14 +6,22 @@
  * - the head: one record with the promised ballot and how far the log is chosen and truncated;
  * - the replica's identity, and the cluster's configurations (sets of members);
  * - commit records: each batch stores a numbered commit record that lists what it wrote, so that lost records are
- *   detected.
+ *   detected. It also holds the pointers to chosen slots, which saves writing and deleting a record for each.
  *
  * A record's "owner" is the commit record of the batch that last stored it: if batch 7 stores slot 3 and batch 9 stores
  * it again, commit record 9 owns slot 3. `series` indexes the commit records. Only the oldest commit record can be
  * deleted, and only when it owns nothing, so old records are sometimes rewritten just to free it.
  */
 import type { Done } from '@kvd/log-core';
-import type { ConfigurationAt, Identity, LogGap, Slot, WriteNumber } from '@kvd/paxos';
+import {
+  type ConfigurationAt,
+  clusterVersionOf,
+  type Identity,
+  type LogGap,
+  type Slot,
+  type WriteNumber,
+} from '@kvd/paxos';
+import { supports } from '@kvd/protocol';
 import { storedCrc } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';
 import { asStoreError, damaged } from '../errors.js';
@@ -30,10 +38,11 @@ import {
   encodeCommitRecord,
   encodeSealedRecord,
   entryKey,
+  type EntryPointer,
   HEAD_KEY,
   IDENTITY_KEY,
+  isPointer,
   lastWriteOf,
-  type LogUpdate,
   commitKey,
   recordsAfter,
   sealedKey,
@@ -77,7 +86,7 @@ export class LogDatabase {
     this.configurations = recovered.configurations;
   }
 
-  /** The number of entries that have a record. Like `lastWrite`, it is valid while no batch is in flight. */
+  /** The number of entries that are not sealed. Like `lastWrite`, it is valid while no batch is in flight. */
   get slotCount(): number {
     return this.series.slotCount;
   }
@@ -124,17 +133,28 @@ export class LogDatabase {
     this.configurations = batch.configurations ?? this.configurations;
 
     // The records of this write: entries, then the identity and configurations if needed.
-    const records = this.entryRecords(
-      batch,
-      commitNumber,
-      (slot) => slot <= deletedThrough || isInGap(gaps, slot),
-    );
+    const chosenThrough = Math.max(batch.chosenThrough ?? 0, this.head.chosenThrough);
+    // Rule: only pointers to chosen slots go into the commit record. (L25)
+    // Why safe: no later batch gives such a slot another value, so a salvage may use whichever commit records it can read.
+    const isPacked = supports(clusterVersionOf(this.configurations.at(-1)?.configuration), 'packed-pointers');
+    const slots: Slot[] = [];
+    const pointers: EntryPointer[] = [];
     let checksum = 0;
     let lastSlot = this.head.lastSlot;
-    for (const [slot, op] of records) {
-      if (op.value !== null) checksum = (checksum + storedCrc(op.value)) >>> 0;
+    for (const [slot, entry] of this.entriesToStore(batch.entries, commitNumber)) {
+      if (slot <= deletedThrough || isInGap(gaps, slot)) continue;
       lastSlot = Math.max(lastSlot, slot);
-      ops.push(op);
+      if (isPacked && slot <= chosenThrough && isPointer(entry)) {
+        pointers.push(entry);
+        if (slot <= this.head.lastSlot && this.series.hasRecord(slot))
+          ops.push({ key: entryKey(slot), value: null });
+        continue;
+      }
+      const key = entryKey(slot);
+      const value = encodeEntryRecord(commitNumber, key, entry);
+      checksum = (checksum + storedCrc(value)) >>> 0;
+      slots.push(slot);
+      ops.push({ key, value });
     }
     if (writeIdentity)
       ops.push({ key: IDENTITY_KEY, value: encodeIdentityRecord(commitNumber, this.identity) });
@@ -159,15 +179,13 @@ export class LogDatabase {
       [{ firstSlot: recordsAfter(this.head) + 1, lastSlot: deletedThrough }, ...newGaps],
       ops,
     );
-    const slots = [...records.keys()];
-    this.series.add({ slots, identity: writeIdentity, configurations: writeConfigurations });
+    this.series.add({ slots, pointers, identity: writeIdentity, configurations: writeConfigurations });
     for (const dropped of this.series.dropUnusedOldest(commitNumber))
       ops.push({ key: commitKey(dropped), value: null });
 
     // Every write ends with the head and its commit record. `installedThrough` is the slot of the last installed
     // snapshot.
     const promised = batch.promised ?? this.head.promised;
-    const chosenThrough = Math.max(batch.chosenThrough ?? 0, this.head.chosenThrough);
     const oldestCommit = this.series.oldest;
     const installedThrough = Math.max(batch.installedThrough ?? 0, this.head.installedThrough);
     const head: StoredLogHead = {
@@ -187,6 +205,7 @@ export class LogDatabase {
       promised,
       oldestCommit,
       slots,
+      pointers,
       identity: writeIdentity,
       configurations: writeConfigurations,
       checksum,
@@ -197,42 +216,37 @@ export class LogDatabase {
   }
 
   /** The entries to write, each slot once: those of the batch, and old ones whose commit record is to be removed. */
-  private entryRecords(
-    batch: LogUpdate,
+  private entriesToStore(
+    entries: readonly StoredEntry[],
     commitNumber: CommitNumber,
-    isDeleted: (slot: Slot) => boolean,
-  ): Map<Slot, StoreOp> {
-    const records = new Map<Slot, StoreOp>();
-    const add = (entry: StoredEntry): void => {
-      if (isDeleted(entry.slot)) return;
-      const key = entryKey(entry.slot);
-      records.set(entry.slot, { key, value: encodeEntryRecord(commitNumber, key, entry) });
-    };
-    for (const entry of batch.entries) add(entry);
+  ): Map<Slot, StoredEntry> {
+    const bySlot = new Map<Slot, StoredEntry>();
+    for (const entry of entries) bySlot.set(entry.slot, entry);
     const { oldest, slotCount } = this.series;
     // If there are too many commit records, rewrite the entries that the oldest commit record owns, so that it can be
     // deleted.
-    if (commitNumber - oldest <= COMMITS_SLACK + 2 * slotCount) return records;
+    if (commitNumber - oldest <= COMMITS_SLACK + 2 * slotCount) return bySlot;
     const record = this.store.get(commitKey(oldest));
     if (record === undefined) throw damaged(`commit record ${oldest} is missing`);
-    for (const slot of decodeCommitRecord(commitKey(oldest), record).slots) {
-      if (this.series.ownerOf(slot) !== oldest || records.has(slot)) continue;
+    const { slots, pointers } = decodeCommitRecord(commitKey(oldest), record);
+    const isOwned = (slot: Slot): boolean => this.series.ownerOf(slot) === oldest && !bySlot.has(slot);
+    for (const pointer of pointers) if (isOwned(pointer.slot)) bySlot.set(pointer.slot, pointer);
+    for (const slot of slots.filter(isOwned)) {
       const key = entryKey(slot);
       const value = this.store.get(key);
       if (value === undefined) throw damaged(`slot ${slot} is missing`);
-      add(checkedEntry(this.series, [key, value]));
+      bySlot.set(slot, checkedEntry(this.series, [key, value]));
     }
-    return records;
+    return bySlot;
   }
 
-  /** Appends to `ops` the deletions of the stored entries in these ranges, and returns their number. */
+  /** Deletes the stored entries in these ranges, by `ops` if they have records, and returns their number. */
   private deleteEntries(ranges: readonly LogGap[], ops: StoreOp[]): number {
     const { slotCount } = this.series;
     for (const { firstSlot, lastSlot } of ranges) {
       const through = Math.min(lastSlot, this.head.lastSlot);
       for (let slot = firstSlot; slot <= through; slot = nextSlot(this.head.gaps, slot)) {
-        if (this.series.ownerOf(slot) === undefined) continue;
-        ops.push({ key: entryKey(slot), value: null });
+        if (this.series.hasRecord(slot)) ops.push({ key: entryKey(slot), value: null });
         this.series.truncate(slot);
       }
     }

@@ -6,7 +6,7 @@
  * - one record per sealed segment;
  * - the head: one record with the promised ballot and how far the log is chosen and truncated;
  * - the replica's identity, and the cluster's configurations (sets of members);
- * - commit records: each batch stores a numbered commit record that lists the records it wrote.
+ * - commit records: each batch stores a numbered commit record that lists the records it wrote, and has its other pointers.
  *
  * Every record carries the number of the commit record that it was written with. The CommitSeries is an index of the
  * commit records, which tells each record's "owner": the last commit record that lists it. Loading checks that no
@@ -35,7 +35,7 @@ import {
   type StoredLogHead,
   IDENTITY_KEY,
   keyNumber,
-  COMMITS_END,
+  commitsFrom,
   type CommitNumber,
   type CommitRecord,
   commitKey,
@@ -71,6 +71,7 @@ export function initialLogOps(identity: Identity): StoreOp[] {
     promised: ZERO_BALLOT,
     oldestCommit: FIRST_COMMIT,
     slots: [],
+    pointers: [],
     identity: true,
     configurations: false,
     checksum: 0,
@@ -85,7 +86,7 @@ export function initialLogOps(identity: Identity): StoreOp[] {
 /** What loadLog returns after initialLogOps were written. */
 export function emptyLog(identity: Identity): LoadedLog {
   const series = new CommitSeries(FIRST_COMMIT);
-  series.add({ slots: [], identity: true, configurations: false });
+  series.add({ slots: [], pointers: [], identity: true, configurations: false });
   const head = emptyHead();
   const recovered: RecoveredLog = {
     identity,
@@ -213,13 +214,13 @@ function readSeries(
       throw damaged(`commit record ${series.last + 1} is missing: found ${number} instead`);
     last = decodeCommitRecord(key, record);
     const slots = last.slots.filter((slot) => slot > deletedThrough && !isInGap(head.gaps, slot));
-    series.add({ slots, identity: last.identity, configurations: last.configurations });
+    // A gap has no slot that was chosen here. (L15)
+    series.add({ ...last, slots, pointers: last.pointers.filter(({ slot }) => slot > deletedThrough) });
     onCommit(number, last);
   };
   // Commit records below `oldestCommit` were deleted. Skip them, because a LevelDB bug may have brought some back under
   // an earlier release (misordered-versions.ts).
-  const range = { gte: commitKey(head.oldestCommit), lt: COMMITS_END };
-  forEachPair(store.range(range), visit, (error) => {
+  forEachPair(store.range(commitsFrom(head.oldestCommit)), visit, (error) => {
     if (error !== null) return done(error, null);
     if (last === null) return done(damaged('the log has no commit records'), null);
     const { promised, oldestCommit } = last;

@@ -6,7 +6,8 @@
  *     e + slot   what was accepted in the slot, or a pointer to where the write-ahead log (WAL) has that
  *     h          the head: promised ballot, chosenThrough, truncatedThrough, the WAL's checkpoint; written with every batch
  *     i          identity: the replica's id and its incarnation (the id of its data directory)
- *     m + number commit record of the batch with this number, which lists what the batch wrote
+ *     m + number commit record of the batch with this number, which lists what the batch wrote. From cluster version 14 on, it
+ *                also has the batch's pointers to chosen slots, and those slots have no records of their own
  *     s + slot   the sealed segment that ends with this slot. Its slots have no records of their own
  *
  * Each `encode…Record` function encodes a record and wraps it in an envelope with a checksum and the number of the
@@ -23,7 +24,7 @@ import type {
   Slot,
   WriteNumber,
 } from '@kvd/paxos';
-import { bin, bool, encodeAs, list, optional, record, str, uint } from '@kvd/protocol';
+import { bin, bool, type Codec, codec, encodeAs, list, optional, record, str, uint } from '@kvd/protocol';
 import {
   ballotCodec,
   decodeConfigurations,
@@ -57,8 +58,10 @@ export const entriesFrom = (slot: Slot): KeyRange => ({
   lt: entryKey(Number.MAX_SAFE_INTEGER),
 });
 export const commitKey = (commitNumber: CommitNumber): Buffer => numberKey(COMMIT_PREFIX, commitNumber);
-/** Comes after the key of every commit record. */
-export const COMMITS_END = Buffer.from('n');
+export const commitsFrom = (commitNumber: CommitNumber): KeyRange => ({
+  gte: commitKey(commitNumber),
+  lt: commitKey(Number.MAX_SAFE_INTEGER),
+});
 export const sealedKey = (lastSlot: Slot): Buffer => numberKey(SEALED_PREFIX, lastSlot);
 /** The slot or the commit number in a key. */
 export const keyNumber = (key: Buffer): number => readU53(key, 1);
@@ -172,8 +175,10 @@ export interface CommitRecord {
   /** This field and the next repeat the head as of this write, so that loading can cross-check the two records. */
   readonly promised: Ballot;
   readonly oldestCommit: CommitNumber;
-  /** The slots whose entries were written. */
+  /** The slots whose records were written. */
   readonly slots: readonly Slot[];
+  /** For other slots, which are chosen. (L25) */
+  readonly pointers: readonly EntryPointer[];
   /** True if the identity record was written. */
   readonly identity: boolean;
   /** True if the configurations record was written. */
@@ -256,14 +261,55 @@ const HEAD = extendedRecord(
   },
 );
 
-const COMMIT = record<CommitRecord>('commit record', {
-  promised: ballotCodec,
-  oldestCommit: uint('oldest commit record'),
-  identity: bool('identity'),
-  configurations: bool('configurations'),
-  checksum: uint('checksum'),
-  slots: list('slots', COMMIT_SLOTS_MAX, uint('slot')),
-});
+/** Big-endian: slot (8, a double) | segment (4) | offset (4) | length (4) | CRC-32 of the entry (4) | checksum of its value (4). */
+const POINTER_ROW_BYTES = 28;
+
+const pointerRows: Codec<readonly EntryPointer[]> = codec(
+  (out, pointers) => {
+    const rows = new DataView(new ArrayBuffer(POINTER_ROW_BYTES * pointers.length));
+    let at = 0;
+    for (const pointer of pointers) {
+      rows.setFloat64(at, pointer.slot);
+      rows.setUint32(at + 8, pointer.segment);
+      rows.setUint32(at + 12, pointer.offset);
+      rows.setUint32(at + 16, pointer.length);
+      rows.setUint32(at + 20, pointer.crc);
+      rows.setUint32(at + 24, pointer.valueCrc);
+      at += POINTER_ROW_BYTES;
+    }
+    out.bin(new Uint8Array(rows.buffer));
+  },
+  (reader) => {
+    const bytes = reader.readBin('pointers', POINTER_ROW_BYTES * COMMIT_SLOTS_MAX);
+    const rows = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+    const pointers: EntryPointer[] = [];
+    for (let at = 0; at < bytes.length; at += POINTER_ROW_BYTES)
+      pointers.push({
+        slot: rows.getFloat64(at),
+        segment: rows.getUint32(at + 8),
+        offset: rows.getUint32(at + 12),
+        length: rows.getUint32(at + 16),
+        crc: rows.getUint32(at + 20),
+        valueCrc: rows.getUint32(at + 24),
+      });
+    return pointers;
+  },
+);
+
+const COMMIT: Codec<CommitRecord> = extendedRecord(
+  'commit record',
+  {
+    promised: ballotCodec,
+    oldestCommit: uint('oldest commit record'),
+    identity: bool('identity'),
+    configurations: bool('configurations'),
+    checksum: uint('checksum'),
+    slots: list('slots', COMMIT_SLOTS_MAX, uint('slot')),
+  },
+  { pointers: pointerRows },
+  (): Pick<CommitRecord, 'pointers'> => ({ pointers: [] }),
+  ({ pointers }) => pointers.length === 0,
+);
 
 const IDENTITY = record<Identity>('identity', {
   replicaId: uint('replica id'),

@@ -184,10 +184,10 @@ export class OrderedLogStore implements LogStore, LogMaintenance {
     const { fromSlot, throughSlot } = query;
     if (fromSlot <= this.truncationFloor || throughSlot < fromSlot)
       return { throughSlot: fromSlot - 1, entries: [], damaged: [] };
-    const { sealed, head } = this.wal.database;
+    const { sealed, series, head } = this.wal.database;
     const { chosenThrough } = this.durable;
     return yield* scanLog(
-      { store, files, sealed, gaps: head.gaps, recent: this.wal.recentEntries(), chosenThrough },
+      { store, files, sealed, series, gaps: head.gaps, recent: this.wal.recentEntries(), chosenThrough },
       query,
       source,
     );

@@ -28,6 +28,8 @@ import type { WalFiles } from '../wal/wal-files.js';
 import { WalTail } from '../wal/wal-tail.js';
 import {
   CONFIGURATIONS_KEY,
+  commitsFrom,
+  decodeCommitRecord,
   decodeConfigurationsRecord,
   decodeEntryRecord,
   decodeHeadRecord,
@@ -36,6 +38,7 @@ import {
   entriesFrom,
   HEAD_KEY,
   IDENTITY_KEY,
+  recordsAfter,
   sealedKey,
   type StoredEntry,
   type StoredLogHead,
@@ -80,11 +83,9 @@ export function salvageLog(
   const entryIn = (key: Buffer, record: Buffer): StoredEntry | null =>
     orNull(() => decodeEntryRecord(key, record).entry);
 
-  // Merge the WAL's entries into the scan of the database, in slot order.
+  // Merge the entries of the WAL and of the commit records into the scan of the database, in slot order.
   const aheadEntries = [...aheadRecords].flatMap(([key, record]) => entryIn(keyBytes(key), record) ?? []);
-  const pending = [...aheadEntries, ...recent.entries]
-    .filter(({ slot }) => slot >= fromSlot)
-    .sort((a, b) => b.slot - a.slot);
+  let pending: StoredEntry[] = [];
   const emitThrough = (slot: Slot, stored: SlotEntry | undefined): void => {
     let latest = stored;
     while ((pending.at(-1)?.slot ?? Number.POSITIVE_INFINITY) <= slot) {
@@ -109,19 +110,34 @@ export function salvageLog(
     for (const pointer of decodeRows(rows ?? Buffer.of(), sealed, firstSlot, sealed.lastSlot)) emit(pointer);
     nextSlot = sealed.lastSlot + 1;
   };
-  forEachPair(
-    store.range({ gte: sealedKey(fromSlot), lt: sealedKey(Number.MAX_SAFE_INTEGER) }),
-    onSealed,
-    () =>
-      forEachPair(
-        store.range(entriesFrom(nextSlot)),
-        ([key, record]) => emit(entryIn(key, record)),
-        () => {
-          emitThrough(Number.MAX_SAFE_INTEGER, undefined);
-          done(null, metadata);
-        },
-      ),
-  );
+  const emitAll = (): void =>
+    forEachPair(
+      store.range({ gte: sealedKey(fromSlot), lt: sealedKey(Number.MAX_SAFE_INTEGER) }),
+      onSealed,
+      () =>
+        forEachPair(
+          store.range(entriesFrom(nextSlot)),
+          ([key, record]) => emit(entryIn(key, record)),
+          () => {
+            emitThrough(Number.MAX_SAFE_INTEGER, undefined);
+            done(null, metadata);
+          },
+        ),
+    );
+  // A commit record outlives some of its pointers. (L25)
+  const deletedThrough = head === null ? 0 : recordsAfter(head);
+  const pointers = new Map<Slot, StoredEntry>();
+  const onCommit = ([key, record]: Pair): void => {
+    for (const pointer of orNull(() => decodeCommitRecord(key, record).pointers) ?? [])
+      if (pointer.slot > deletedThrough && !tail.entries.has(pointer.slot))
+        pointers.set(pointer.slot, pointer);
+  };
+  forEachPair(store.range(commitsFrom(head?.oldestCommit ?? 0)), onCommit, () => {
+    pending = [...aheadEntries, ...pointers.values(), ...recent.entries]
+      .filter(({ slot }) => slot >= fromSlot)
+      .sort((a, b) => b.slot - a.slot);
+    emitAll();
+  });
 }
 
 /** True if an acceptor can only have stored `a` after `b`. */

@@ -6,6 +6,7 @@ import type { OrderedStore } from '../database/ordered-store.js';
 import { readEntries, readIndex } from '../wal/entry-runs.js';
 import type { WalFiles } from '../wal/wal-files.js';
 import { collectEntries, type EntryQuery } from './collect-entries.js';
+import type { CommitSeries } from './commit-series.js';
 import { contiguousThrough, isInGap, nextSlot } from './gaps.js';
 import type { SealedSegment, StoredEntry } from './log-records.js';
 import type { SealedTable } from './sealed-table.js';
@@ -17,6 +18,7 @@ export interface ScannedLog {
   readonly store: OrderedStore;
   readonly files: WalFiles;
   readonly sealed: SealedTable;
+  readonly series: Pick<CommitSeries, 'pointers'>;
   /** The entries that the database may not have yet. */
   readonly recent: (slot: Slot) => StoredEntry | undefined;
   readonly gaps: readonly LogGap[];
@@ -34,9 +36,10 @@ export function* scanLog(log: ScannedLog, wanted: EntryQuery, source?: ReadSourc
     return { throughSlot: Math.min(throughSlot, nextSlot(log.gaps, fromSlot) - 1), entries: [], damaged: [] };
   const query = { ...wanted, throughSlot: contiguousThrough(log.gaps, fromSlot, throughSlot) };
   const sealed = log.sealed.find(fromSlot);
+  const known = (slot: Slot): StoredEntry | undefined => log.recent(slot) ?? log.series.pointers.get(slot);
   const stored =
     sealed === undefined
-      ? yield* wait<readonly StoredEntry[]>((done) => collectEntries(log.store, log.recent, query, done))
+      ? yield* wait<readonly StoredEntry[]>((done) => collectEntries(log.store, known, query, done))
       : yield* findSealed(log.files, sealed, query, source);
   // LevelDB may also end an iteration early at a damaged table, without an error.
   if (stored.length === 0 && fromSlot <= log.chosenThrough) {

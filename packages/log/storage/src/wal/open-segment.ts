@@ -86,8 +86,8 @@ export class OpenSegment implements WalPosition {
     if (frameEnd > this.fileBytes && frameEnd - offset <= preallocateBytes * PREALLOCATED_FRACTION_MAX)
       return frameEnd + Math.min(preallocateBytes, Math.max(FIRST_PREALLOCATION_BYTES, offset));
     // Writing only a part of an old block would make the operating system read it first.
-    const beginsBlock = this.blockEnd(frameEnd) > this.blockEnd(offset);
-    return this.hasOldBytes && beginsBlock ? this.blockEnd(frameEnd) : frameEnd;
+    const beginsOldBlock = this.hasOldBytes && this.blockEnd(frameEnd) > this.blockEnd(offset);
+    return beginsOldBlock ? this.blockEnd(frameEnd) : frameEnd;
   }
 
   private blockEnd(offset: number): number {

@@ -47,7 +47,8 @@ export function* purgeSegment(
 
 /** @throws StoreError damaged */
 function* pointersInto(database: LogDatabase, segment: SegmentNumber): Coroutine<EntryPointer[]> {
-  const pointers: EntryPointer[] = [];
+  const { series } = database;
+  const pointers = [...series.pointers.values()].filter((pointer) => pointer.segment === segment);
   let count = 0;
   yield* eachPair(database.store.range(entriesFrom(recordsAfter(database.head) + 1)), ([key, record]) => {
     const { entry } = decodeEntryRecord(key, record);
@@ -55,8 +56,8 @@ function* pointersInto(database: LogDatabase, segment: SegmentNumber): Coroutine
     count += 1;
   });
   // LevelDB may end an iteration early at a damaged table, without an error.
-  if (count !== database.slotCount)
-    throw damaged(`the log has ${database.slotCount} entries, but ${count} were found`);
+  if (count !== series.recordCount)
+    throw damaged(`the log has ${series.recordCount} entries, but ${count} were found`);
   return pointers;
 }
 

@@ -7,7 +7,6 @@
  * hits. A length of 0 marks a slot that still awaits its repair.
  */
 import type { Slot } from '@kvd/paxos';
-import { writeU32 } from '../bytes/bytes.js';
 import { crc32Of } from '../bytes/crc32.js';
 import type { EntryPointer, SealedSegment } from '../log/log-records.js';
 import type { ByteRange } from './wal-files.js';
@@ -20,13 +19,14 @@ const checksumOfRow = (rows: Buffer, at: number, slot: Slot): number =>
 
 export function encodeIndex(pointers: readonly EntryPointer[]): Buffer {
   const rows = Buffer.allocUnsafe(ROW_BYTES * pointers.length);
+  const numbers = new DataView(rows.buffer, rows.byteOffset, rows.length);
   for (const [i, { slot, offset, length, crc, valueCrc }] of pointers.entries()) {
     const at = ROW_BYTES * i;
-    writeU32(rows, offset, at);
-    writeU32(rows, length, at + 4);
-    writeU32(rows, crc, at + 8);
-    writeU32(rows, valueCrc, at + 12);
-    writeU32(rows, checksumOfRow(rows, at, slot), at + ROW_CRC_OFFSET);
+    numbers.setUint32(at, offset);
+    numbers.setUint32(at + 4, length);
+    numbers.setUint32(at + 8, crc);
+    numbers.setUint32(at + 12, valueCrc);
+    numbers.setUint32(at + ROW_CRC_OFFSET, checksumOfRow(rows, at, slot));
   }
   return rows;
 }

@@ -7,7 +7,7 @@
  */
 import type { SlotEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, nextPairs, wait, withReaders } from '../coroutines.js';
-import type { RangeReader } from '../database/ordered-store.js';
+import type { Pair, RangeReader } from '../database/ordered-store.js';
 import { damaged, StoreError } from '../errors.js';
 import { contiguousThrough } from '../log/gaps.js';
 import type { LogDatabase } from '../log/log-database.js';
@@ -45,27 +45,25 @@ export function* sealSegment(
   const firstSlot = recordsAfter(database.head) + 1;
   const throughSlot = contiguousThrough(database.head.gaps, firstSlot, lastSlot);
   const reader = database.store.range({ gte: entryKey(firstSlot), lt: entryKey(throughSlot + 1) });
-  const stored = yield* withReaders(
+  const { stored, outside } = yield* withReaders(
     [reader],
     collect(database, reader, files, segment, firstSlot, throughSlot),
   );
-  const isInPlace = firstSlot + stored.length > lastSlot && stored.some((entry) => isIn(segment, entry));
+  const isInPlace = firstSlot + stored.length > lastSlot && outside.length < stored.length;
   const target = isInPlace ? segment : unused;
-  const found = yield* readEntries(
-    files,
-    stored.filter((entry) => !isIn(target, entry)),
-  );
+  const moved = isInPlace ? outside : stored;
+  const found = yield* readEntries(files, moved);
   const copies = new Map<Slot, StoredEntry>(found.entries.map((entry) => [entry.slot, entry]));
   const leftOut = new Set(found.damaged.map(({ slot }) => slot));
   for (const { slot, checksum } of found.damaged) copies.set(slot, pointerToNothing(slot, target, checksum));
   const sealed = yield* writeSealed(
     files,
     target,
-    stored.map((entry) => copies.get(entry.slot) ?? entry),
+    copies.size === 0 ? stored : stored.map((entry) => copies.get(entry.slot) ?? entry),
   );
   yield* checkStillDamaged(
     files,
-    stored.filter(isPointer).filter(({ slot }) => leftOut.has(slot)),
+    moved.filter(isPointer).filter(({ slot }) => leftOut.has(slot)),
   );
   return sealed;
 }
@@ -111,9 +109,6 @@ function* readIntact(files: WalFiles, pointers: readonly EntryPointer[]): Corout
   return (yield* readEntries(files, present)).entries;
 }
 
-const isIn = (segment: SegmentNumber, entry: StoredEntry): boolean =>
-  isPointer(entry) && entry.segment === segment;
-
 /** Stops early once the entries outside `segment` would fill one. @throws StoreError damaged */
 function* collect(
   database: LogDatabase,
@@ -122,24 +117,26 @@ function* collect(
   segment: SegmentNumber,
   firstSlot: Slot,
   lastSlot: Slot,
-): Coroutine<StoredEntry[]> {
+): Coroutine<{ readonly stored: readonly StoredEntry[]; readonly outside: readonly StoredEntry[] }> {
   const stored: StoredEntry[] = [];
-  const outside = { slots: 0, bytes: 0 };
-  while (firstSlot + stored.length <= lastSlot) {
-    const pairs = yield* nextPairs(reader, PAIRS_PER_READ);
-    if (pairs.length === 0) throw damaged(`slot ${firstSlot + stored.length} is missing`);
-    for (const pair of pairs) {
-      const entry = checkedEntry(database.series, pair);
-      if (entry.slot !== firstSlot + stored.length)
-        throw damaged(`slot ${firstSlot + stored.length} is missing`);
-      stored.push(entry);
-      if (isIn(segment, entry)) continue;
-      outside.slots += 1;
-      outside.bytes += isPointer(entry) ? entry.length : pair[1].length;
-      if (outside.slots >= limits.segmentSlots || outside.bytes >= limits.segmentBytes) return stored;
-    }
+  const outside: StoredEntry[] = [];
+  let outsideBytes = 0;
+  const { series } = database;
+  const pairs: Pair[] = [];
+  for (let slot = firstSlot; slot <= lastSlot; slot += 1) {
+    const pointer = series.pointers.get(slot);
+    if (pointer === undefined && pairs.length === 0)
+      pairs.push(...(yield* nextPairs(reader, PAIRS_PER_READ)).toReversed());
+    const pair = pointer === undefined ? pairs.pop() : undefined;
+    const entry = pointer ?? (pair && checkedEntry(series, pair));
+    if (entry?.slot !== slot) throw damaged(`slot ${slot} is missing`);
+    stored.push(entry);
+    if (isPointer(entry) && entry.segment === segment) continue;
+    outside.push(entry);
+    outsideBytes += isPointer(entry) ? entry.length : (pair?.[1].length ?? 0);
+    if (outside.length >= limits.segmentSlots || outsideBytes >= limits.segmentBytes) break;
   }
-  return stored;
+  return { stored, outside };
 }
 
 /** `slots` are consecutive. Each is a pointer into `segment`, or an entry to write after those. */
@@ -148,10 +145,8 @@ function* writeSealed(
   segment: SegmentNumber,
   slots: readonly StoredEntry[],
 ): Coroutine<SealedSegment> {
-  const start = slots.reduce(
-    (end, each) => (isPointer(each) ? Math.max(end, each.offset + each.length) : end),
-    0,
-  );
+  let start = 0;
+  for (const each of slots) if (isPointer(each)) start = Math.max(start, each.offset + each.length);
   // A new file has no header, so a replay does not search it for frames.
   const parts: Uint8Array[] = start === 0 ? [Buffer.alloc(FIRST_FRAME_OFFSET)] : [];
   let end = start === 0 ? FIRST_FRAME_OFFSET : start;

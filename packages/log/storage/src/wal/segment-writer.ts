@@ -43,7 +43,8 @@ export class SegmentWriter {
     const { isDsyncEnough, flush } = this.durability;
     const { fd } = this.file as { readonly fd: number };
     const directFd = isDirect ? this.openDirect() : null;
-    const length = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
+    let length = 0;
+    for (const chunk of chunks) length += chunk.length;
     const onWritten: Written = (error, written) => {
       if (directFd !== null && isRefusal(error)) {
         // The device has larger blocks. Writing the same bytes again does no harm.
@@ -89,28 +90,22 @@ export class SegmentWriter {
   }
 
   private writeInParts(fd: number, chunks: readonly Uint8Array[], offset: number, done: Written): void {
+    const { bytes } = this;
     let length = 0;
-    for (const [index, chunk] of chunks.entries()) {
+    for (let index = 0; index < chunks.length; index += 1) {
+      const chunk = chunks[index] as Uint8Array;
       if (length + chunk.length <= BUFFER_BYTES) {
-        length = this.copyIn(chunk, length);
+        length = copyInto(bytes, chunk, length);
         continue;
       }
       const rest = [chunk.subarray(BUFFER_BYTES - length), ...chunks.slice(index + 1)];
-      this.copyIn(chunk.subarray(0, BUFFER_BYTES - length), length);
+      copyInto(bytes, chunk.subarray(0, BUFFER_BYTES - length), length);
       return this.writeBuffer(fd, BUFFER_BYTES, offset, (error, written) => {
         if (error !== null || written < BUFFER_BYTES) return done(error, written);
         this.writeInParts(fd, rest, offset + written, (failure, more) => done(failure, written + more));
       });
     }
     this.writeBuffer(fd, length, offset, done);
-  }
-
-  /** Returns where the chunk ends in the buffer. */
-  private copyIn(chunk: Uint8Array, start: number): number {
-    const end = start + chunk.length;
-    if (chunk.length <= SHORT_CHUNK_BYTES_MAX) this.bytes.set(chunk, start);
-    else this.bytes.fill(chunk, start, end);
-    return end;
   }
 
   private writeBuffer(fd: number, length: number, offset: number, done: Written): void {
@@ -125,6 +120,14 @@ export class SegmentWriter {
     closeSync(file.fd);
     if (file.directFd !== null) closeSync(file.directFd);
   }
+}
+
+/** Returns where the chunk ends in the buffer. */
+function copyInto(buffer: Buffer, chunk: Uint8Array, start: number): number {
+  const end = start + chunk.length;
+  if (chunk.length <= SHORT_CHUNK_BYTES_MAX) buffer.set(chunk, start);
+  else buffer.fill(chunk, start, end);
+  return end;
 }
 
 const isRefusal = (error: unknown): boolean => (error as NodeJS.ErrnoException | null)?.code === 'EINVAL';

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { test } from 'tap';
 import { MemoryDisk, openMemoryDirectory } from '@kvd/data-directory';
-import { versionOf } from '@kvd/protocol';
+import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/protocol';
 import { seededRandom, testSeeds } from '../../../../../test/support/random.js';
 import { ALL_KEYS } from '../../src/database/ordered-store.js';
 import { StoreError } from '../../src/errors.js';
@@ -68,7 +68,8 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
     const disk = new MemoryDisk();
     const { runUntil, finish, open, crash } = inAnyOrder(disk, below);
     let opened = await open();
-    await finish(write(opened, initialMembers(opened)));
+    await finish(write(opened, initialMembers(opened, CLUSTER_VERSION_MIN)));
+    const upgradeStep = below(120);
     const values = ['', 'configuration'];
     const replaced: string[] = [];
     let truncatedThrough = 1;
@@ -78,6 +79,8 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
       const slot = Math.max(chosenThrough + 1, values.length - below(3));
       const value = `<${step}>${'x'.repeat(random() < 0.05 ? 20_000 : below(700))}`;
       const next = { chosenThrough: Math.max(chosenThrough, values.length - 4), truncatedThrough };
+      if (step === upgradeStep)
+        Object.assign(next, { configurations: initialMembers(opened).configurations });
       if (random() < 0.05) next.truncatedThrough = Math.max(truncatedThrough, chosenThrough - below(40));
       const isPurging = random() < 0.1;
       const erased = [...replaced, ...values.slice(2, truncatedThrough + 1)].map(
@@ -138,7 +141,9 @@ test('the slots around gaps survive sealing, truncation, repair, a purge and a p
     const disk = new MemoryDisk();
     const { runUntil, finish, open, crash } = inAnyOrder(disk, below);
     let opened = await open();
-    await finish(write(opened, initialMembers(opened, versionOf('log-gaps'))));
+    await finish(
+      write(opened, initialMembers(opened, seed % 3 === 0 ? CLUSTER_VERSION_MIN : CLUSTER_VERSION)),
+    );
     const scanAll = async (from: number, through: number): Promise<number[]> => {
       if (from > through) return [];
       const page = await call<ScannedPage>((done) => opened.log.scan(from, through, 1e9, done));

@@ -7,7 +7,7 @@ import {
   openMemoryDirectory,
 } from '@kvd/data-directory';
 import type { SlotEntry, Persist } from '@kvd/paxos';
-import { CLUSTER_VERSION_MIN } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import {
   BALLOT,
   batch,
@@ -41,7 +41,7 @@ export const contents = (entries: readonly SlotEntry[]): string[] =>
   entries.map(({ value }) => (value.type === 'batch' ? text(value.bytes) : value.type));
 
 /** The write of an initial configuration with the given cluster version, in slot 1. */
-export function initialMembers({ identity }: OpenedDirectory, level = CLUSTER_VERSION_MIN): Persist {
+export function initialMembers({ identity }: OpenedDirectory, level = CLUSTER_VERSION): Persist {
   const members = [{ ...identity, role: 'voter' as const, address: '127.0.0.1:1' }];
   const configuration = { clusterId: CLUSTER, alpha: 16, replaces: 0, members, acceptQuorum: 0, level };
   const entries = [{ ...entry(1, ''), value: { type: 'configuration' as const, configuration } }];

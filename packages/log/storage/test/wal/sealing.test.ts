@@ -2,15 +2,17 @@
 import { cpSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
-import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
+import { MemoryDisk, openDirectory, type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
 import { checksumOfValue, type ScannedPage } from '@kvd/log-core';
+import type { SlotEntry } from '@kvd/paxos';
 import { damaged as damage } from '../../src/errors.js';
-import type { SealedSegment } from '../../src/log/log-records.js';
+import { commitKey, type SealedSegment } from '../../src/log/log-records.js';
+import { salvageLog } from '../../src/log/salvage-log.js';
 import { ROW_BYTES } from '../../src/wal/sealed-index.js';
 import { DISK_WAL_LIMITS, DiskWalFiles, segmentFileName } from '../../src/wal/disk-wal-files.js';
 import { call, entry, persist, scratch } from '../../../../store/state/test/helpers.js';
 import { useSmallCache, verifyInProcess } from '../../../../store/data-directory/test/disk-stubs.js';
-import { contents, flipBit, initialMembers, readAll, REQUEST, start, write } from './helpers.js';
+import { contents, flipBit, initialMembers, OPTIONS, readAll, REQUEST, start, write } from './helpers.js';
 
 useSmallCache(t);
 Object.assign(DISK_WAL_LIMITS, { segmentSlots: 20 });
@@ -260,4 +262,28 @@ test('a missing segment is found with a few reads, however many slots it has', a
   t.ok(damaged.length > 5);
   t.ok(reads().length <= 2);
   await opened.close();
+});
+
+test('a salvage finds each slot once, wherever its pointer is, and a lost commit record costs only its own', async (t) => {
+  const opened = await openMemoryDirectory(new MemoryDisk(), OPTIONS);
+  await write(opened, initialMembers(opened));
+  await fill(opened, 2, LAST_SLOT);
+  const { store, walFiles } = opened.log.dependencies;
+  const salvage = async (): Promise<string[]> => {
+    const entries: SlotEntry[] = [];
+    await call((done) => salvageLog(store, walFiles, 2, (each) => entries.push(each), done));
+    return contents(entries);
+  };
+  t.same(await salvage(), textsOf(2, LAST_SLOT));
+
+  const { series } = opened.log.wal.database;
+  const slots = [...series.pointers.keys()];
+  t.ok(slots.length > 0, 'commit records have pointers');
+  const owner = series.ownerOf(slots[0] as number) as number;
+  const lost = slots.filter((slot) => series.ownerOf(slot) === owner).map(textOf);
+  await call((done) => store.batch([{ key: commitKey(owner), value: null }], done));
+  t.same(
+    await salvage(),
+    textsOf(2, LAST_SLOT).filter((text) => !lost.includes(text)),
+  );
 });

@@ -2,6 +2,8 @@
 import type { MemoryDisk } from '@kvd/data-directory';
 import type { Slot } from '@kvd/paxos';
 import {
+  commitsFrom,
+  decodeCommitRecord,
   decodeEntryRecord,
   decodeHeadRecord,
   decodeRows,
@@ -31,9 +33,19 @@ export function storedSlotsOf({ log, wal }: MemoryDisk, truncatedSince: Slot): S
   const head = log && orNull(() => decodeHeadRecord(log.get(HEAD_KEY) as Buffer).head);
   if (!head) return null;
   const files = new MemoryWalFiles({ content: () => wal, open: () => new MemoryStore(log) });
+  const pointers = new Map(
+    log
+      .slice(commitsFrom(head.oldestCommit))
+      .flatMap((pair) => orNull(() => decodeCommitRecord(...pair).pointers) ?? [])
+      .map((pointer) => [pointer.slot, pointer]),
+  );
   const entryOf = (slot: Slot): StoredEntry => {
-    if (slot > head.sealedThrough)
-      return decodeEntryRecord(entryKey(slot), log.get(entryKey(slot)) as Buffer).entry;
+    if (slot > head.sealedThrough) {
+      const record = log.get(entryKey(slot));
+      return record === undefined
+        ? (pointers.get(slot) as StoredEntry)
+        : decodeEntryRecord(entryKey(slot), record).entry;
+    }
     const [pair] = log.slice({ gte: sealedKey(slot), lt: sealedKey(head.sealedThrough + 1) });
     const sealed = decodeSealedRecord(...(pair as [Buffer, Buffer]));
     return decodeRows(
