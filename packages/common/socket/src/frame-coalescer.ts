@@ -14,7 +14,9 @@ const UNCOALESCED_BYTES_MIN = 64 * 1024;
 export class FrameCoalescer {
   private chunks: Uint8Array[] = [];
   private bytes = 0;
-  /** Sends the buffered bytes at the end of this turn. Null if all of them may be delayed. */
+  /** False if all of the buffered bytes may be delayed. */
+  private isDue = false;
+  /** Sends the buffered bytes at the end of this turn. */
   private scheduled: NodeJS.Immediate | null = null;
   /** Sends the buffered bytes if all of them may be delayed. Null otherwise. */
   private delayTimer: NodeJS.Timeout | null = null;
@@ -31,9 +33,10 @@ export class FrameCoalescer {
 
   /**
    * Queues one or more encoded requests or other protocol messages, at most `frameBytesMax` bytes in all. The caller
-   * must not modify `bytes` afterward. With `delayMs`, they may wait that long for more, until a push() without it.
+   * must not modify `bytes` afterward. With `delayMs`, they may wait that long for more, until a push() without it. With
+   * `willFlush`, the caller goes on to call flushDue().
    */
-  push(bytes: Uint8Array, delayMs = 0): void {
+  push(bytes: Uint8Array, delayMs = 0, willFlush = false): void {
     if (bytes.length >= UNCOALESCED_BYTES_MIN) {
       this.flush();
       this.sendFrame(bytes);
@@ -42,12 +45,9 @@ export class FrameCoalescer {
     if (this.bytes + bytes.length > this.frameBytesMax) this.flush();
     this.chunks.push(bytes);
     this.bytes += bytes.length;
-    if (this.scheduled !== null) return;
-    if (delayMs > 0 && this.bytes < UNCOALESCED_BYTES_MIN) {
-      this.delayTimer ??= setTimeout(this.endTurn, delayMs);
-      return;
-    }
-    this.scheduled = setImmediate(this.endTurn);
+    this.isDue ||= delayMs === 0 || this.bytes >= UNCOALESCED_BYTES_MIN;
+    if (!this.isDue) this.delayTimer ??= setTimeout(this.endDelay, delayMs);
+    else if (!willFlush) this.scheduled ??= setImmediate(this.endTurn);
   }
 
   /** Sends the buffered bytes immediately. */
@@ -60,9 +60,9 @@ export class FrameCoalescer {
 
   /** Like flush(), unless all of them may be delayed. */
   flushDue(): void {
-    if (this.scheduled === null) return;
+    if (!this.isDue) return;
     // The event loop would otherwise poll once more before it sleeps.
-    clearImmediate(this.scheduled);
+    if (this.scheduled !== null) clearImmediate(this.scheduled);
     this.endTurn();
   }
 
@@ -70,6 +70,7 @@ export class FrameCoalescer {
   clear(): void {
     this.chunks = [];
     this.bytes = 0;
+    this.isDue = false;
     if (this.delayTimer === null) return;
     clearTimeout(this.delayTimer);
     this.delayTimer = null;
@@ -79,6 +80,8 @@ export class FrameCoalescer {
     this.scheduled = null;
     this.flush();
   };
+
+  private readonly endDelay = (): void => this.flush();
 
   private join(): Uint8Array {
     const [first] = this.chunks;

@@ -40,6 +40,12 @@ export type CloseCode = (typeof CLOSE)[keyof typeof CLOSE];
 const REASON_BYTES_MAX = 123;
 /** How long to wait for the other end's close frame. */
 const CLOSE_TIMEOUT_MS = 2_000;
+/** A frame with this much still comes from the pool of Node.js. */
+const COPIED_BYTES_MAX = 4_000;
+const FINAL_BINARY_FRAME = 0x82;
+const IS_MASKED = 0x80;
+/** In the second byte of a frame, this says that the next two have the length. */
+const LENGTH_FOLLOWS = 126;
 const BOTH_ENDS = { perMessageDeflate: false, maxFragments: 1, closeTimeout: CLOSE_TIMEOUT_MS };
 
 export function serverOptions(maxPayload: number): ServerOptions {
@@ -74,6 +80,27 @@ export function dialWebSocket(
   // ws passes these on to tls.connect(). Its own types for them are wrong.
   const tlsOptions: object = tls;
   return new WebSocket(`wss://${address}${path}`, { ...options, ...tlsOptions });
+}
+
+/**
+ * Sends a binary message on an open connection that was dialed with clientOptions(). `socket` is the one under `ws`.
+ *
+ * ws writes the header and the payload separately, which takes Node.js's streams longer than copying a small payload. The order
+ * of messages is kept, because without compression ws holds nothing back.
+ */
+export function sendAsClient(ws: WebSocket, socket: Duplex, bytes: Uint8Array): void {
+  const { length } = bytes;
+  if (length > COPIED_BYTES_MAX) return ws.send(bytes);
+  // RFC 6455, section 5.2: FIN and the opcode, the mask bit and the length, and then the mask of zeros.
+  const headerBytes = length < LENGTH_FOLLOWS ? 6 : 8;
+  const frame = Buffer.allocUnsafe(headerBytes + length);
+  frame[0] = FINAL_BINARY_FRAME;
+  frame[1] = IS_MASKED | Math.min(length, LENGTH_FOLLOWS);
+  frame[2] = length >>> 8;
+  frame[3] = length;
+  for (let at = headerBytes - 4; at < headerBytes; at += 1) frame[at] = 0;
+  frame.set(bytes, headerBytes);
+  socket.write(frame);
 }
 
 /** Truncates `text` to fit into a close frame. */

@@ -1,7 +1,7 @@
 /**
  * Detects changes in the Paxos core (a new leader, new members, or a data directory that turned out to be an older copy
- * of itself), and notifies the replica's components and its host, the daemon or simulator that runs it. It polls the
- * core (`node`), and compares with what it saw last.
+ * of itself), and notifies the replica's components and its host, the daemon or simulator that runs it. It compares
+ * with what it saw last.
  *
  * `tracer` writes log lines, and `steps` records protocol steps for live tracing.
  */
@@ -37,13 +37,11 @@ export class ChangeNotifier {
 
   constructor(private readonly deps: ChangeNotifierDependencies) {}
 
-  /** Called by the main loop after each input. */
+  /** Called by the main loop when the core's soft state, the trust in the state or the health of the log has changed. */
   check(): void {
-    this.checkForHigherBallot();
     this.checkLeader();
     this.checkForRollback();
     this.checkLog();
-    this.checkLag();
     this.checkConfirmation();
     this.checkClusterVersion();
   }
@@ -77,8 +75,8 @@ export class ChangeNotifier {
    * Each batch of commands carries its leader's ballot, and the state machine ignores a batch with a lower ballot than
    * the highest it has applied (`state.leader`). If our ballot is lower, we campaign for a new one.
    */
-  private checkForHigherBallot(): void {
-    const { leadingBallot } = this.deps.node;
+  checkForHigherBallot(): void {
+    const { leadingBallot } = this.deps.node.softState;
     if (leadingBallot === null || compareLeaders(leadingBallot, this.deps.ports.state.leader) >= 0) return;
     this.deps.steps.setCampaignReason(
       'a later leader had already chosen a value, so it needs a higher ballot',
@@ -116,8 +114,8 @@ export class ChangeNotifier {
     this.notifyHost();
   }
 
-  /** Tells the host when the state falls far behind or catches up, because clients choose a replica to read from by it. */
-  private checkLag(): void {
+  /** Called on every tick. Tells the host when the state falls far behind or catches up, because clients choose a replica by that. */
+  checkLag(): void {
     const { isFarBehind } = this.deps.serving;
     if (isFarBehind === this.wasFarBehind) return;
     this.wasFarBehind = isFarBehind;

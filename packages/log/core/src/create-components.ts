@@ -50,7 +50,6 @@ export interface LogInternals extends ReplicaComponents {
 export interface ComponentOwner
   extends Pick<ReplicaContext, 'options' | 'ports' | 'service' | 'slowMs' | 'isDiskFull' | 'isStopped'> {
   readonly isStopping: () => boolean;
-  readonly finishStop: () => void;
 }
 
 /** Returns all components. It must not be called while they are being built. */
@@ -61,7 +60,7 @@ type LogLayer = ReplicaContext &
 export function createComponents(owner: ComponentOwner): LogInternals {
   const built: Built = () => internals;
   const log = addLogLayer(createContext(owner, built), built);
-  const internals: LogInternals = addDrivers(addServingLayer(log, owner, built), owner);
+  const internals: LogInternals = addDrivers(addServingLayer(log, owner, built));
   return internals;
 }
 
@@ -108,7 +107,7 @@ function createContext(owner: ComponentOwner, built: Built): ReplicaContext {
     ports.transport,
     buffers,
     () => ({ ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: ports.state.appliedThrough }),
-    (peer, type) => node.mayDelay(peer, type),
+    node,
   );
   return {
     ...base,
@@ -185,12 +184,12 @@ function addServingLayer(log: LogLayer, owner: ComponentOwner, built: Built): Re
 }
 
 /** The components that watch or drive the others. */
-function addDrivers(components: ReplicaComponents, { finishStop }: ComponentOwner): LogInternals {
+function addDrivers(components: ReplicaComponents): LogInternals {
   const { membership, stateManager } = components;
   const isPreferredToLeader = (): boolean => membership.preference.isPreferredToLeader;
   const catchUpReporter = new CatchUpReporter({ ...components, receiver: stateManager.snapshots.receiver });
   const notifier = new ChangeNotifier(components);
-  const loop = new MainLoop({ ...components, notifier, finishStop });
+  const loop = new MainLoop({ ...components, notifier });
   return {
     ...components,
     catchUpReporter,

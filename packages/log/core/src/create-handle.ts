@@ -113,7 +113,7 @@ function peersOf({ neighbors, traffic, membership }: HandleDependencies): LogPee
   };
 }
 
-function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDependencies): LogSlots {
+function slotsOf({ node, loop, logDriver, repairer, scrubber, stateManager }: HandleDependencies): LogSlots {
   return {
     get chosenThrough() {
       return node.chosenThrough;
@@ -125,7 +125,7 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
       return node.acceptedThrough;
     },
     announceChosenThrough: () => node.step({ type: 'send-heartbeat' }),
-    persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
+    persistChosenThrough: () => loop.persistChosenThrough(),
     get hasFailed() {
       return logDriver.hasFailed;
     },

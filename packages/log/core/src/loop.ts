@@ -3,6 +3,12 @@
  * executes them, applies the chosen slots and responds to requests, until no more progress is possible without waiting.
  * It also handles failures of the log and the state.
  *
+ * Rule: a pass does only what its input can have changed. It resumes the service after any input but replication, and after a
+ *   slot has been applied, a read confirmed, or a write made that the service has asked for. It also does so, and notifies the host, when the core's soft state, the trust in
+ *   the state or the health of the log has changed.
+ * Why it holds: an accept, a vote and a completed write reach no other component in another way. The simulator checks after every
+ *   run that a full pass finds nothing more to do (missed-wake-ups.ts). Every tick resumes the service too.
+ *
  * "The state" is the service's state machine. "The host" is the program that runs the replica: the daemon, openLog() or
  * the simulator. "Ports" are the interfaces through which the host provides the disk and the network.
  */
@@ -15,12 +21,14 @@ import type {
   Ready,
   ReplicaId,
   Slot,
+  SoftState,
 } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
 import type { ReplicaComponents } from './components.js';
 import type { ChangeNotifier } from './change-notifier.js';
 import type { ReplicaFailure } from './api.js';
 import type { Divergence } from './state/digest-voting.js';
+import type { StateTrust } from './state/state-trust.js';
 
 /** A slot with more commands than this is a sign of load: another slot will follow soon. */
 const NOTICE_COMMANDS_MAX = 8;
@@ -33,8 +41,8 @@ const APPLY_BATCH_SLOTS = 16;
 /** Slots with more bytes than this in total are worth a wake-up. Deferring them would only make the pause longer. */
 const APPLY_BATCH_BYTES = 16 * 1024;
 
-/** Whether a run of the loop has to apply the chosen slots, or may leave them to a later run. */
-type ApplyPolicy = 'apply-now' | 'may-defer-apply';
+/** What the loop runs for. `replication` is an accept, a vote for one, or the completed write of one. */
+export type LoopInput = 'replication' | 'other';
 
 export interface MainLoopDependencies
   extends Pick<
@@ -58,38 +66,89 @@ export interface MainLoopDependencies
     | 'catchUp'
   > {
   readonly notifier: ChangeNotifier;
-  /** Completes a shutdown once all requests are answered and the last snapshot is on disk. */
-  readonly finishStop: () => void;
 }
 
 export class MainLoop {
-  private isRunning = false;
+  isRunning = false;
   private hasFailed = false;
   /** True while an endOfTurn callback is scheduled. */
-  private isDrainScheduled = false;
+  isDrainScheduled = false;
   /** True if the last run left chosen slots to a later one. */
   private isApplyDeferred = false;
+  /** The optional steps that the next pass has to take. */
+  readonly due = { service: true, notifier: true };
+  /** Set once the replica is stopping. It is called after each input, also if the loop has failed. */
+  afterInput: (() => void) | null = null;
+  /** The slot of which the service last wanted the log on disk to say that it is chosen, until it does. */
+  private awaitedOnDisk: Slot | null = null;
+  /** What noteChanges() saw last. */
+  private softState: SoftState | null = null;
+  private trust: StateTrust | null = null;
+  private isLogWritable = true;
 
   constructor(private readonly deps: MainLoopDependencies) {}
 
   /** A pass proposes, persists and sends, applies, serves reads, and then lets the service queue more. */
-  private run(policy: ApplyPolicy): void {
-    const { requests, node, stateManager, notifier, service, term, buffers, ports, logDriver } = this.deps;
+  private run(input: LoopInput): void {
+    const { requests, node, notifier, buffers, ports, logDriver } = this.deps;
+    const { due } = this;
+    this.noteChanges();
     do {
-      term.update();
       requests.submit();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
-      this.notifyChosenBeforeApplying();
-      this.isApplyDeferred = policy === 'may-defer-apply' && this.mayDeferApply;
-      if (!this.isApplyDeferred) stateManager.applier.pump(node.chosenThrough);
-      stateManager.divergence.poller.pump();
-      service.publishChanges?.();
-      requests.pump();
-      service.resumeQueuedWork();
-      notifier.check();
-      this.notifyChosen();
-    } while (node.hasReady || requests.hasWork);
-    buffers.releaseThrough(Math.min(ports.state.appliedThrough, logDriver.chosenThrough, node.chosenThrough));
+      this.applyChosenSlots(input);
+      if (!due.service) break;
+      this.resumeService();
+      if (due.notifier) notifier.check();
+      due.service = false;
+      due.notifier = false;
+      // Under load, the next proposal follows soon and tells the followers the same. If none follows, the next tick does.
+      if (node.hasPendingNotice && requests.lastSlotCommands <= NOTICE_COMMANDS_MAX)
+        node.step({ type: 'tell-chosen' });
+    } while (this.noteChanges() || node.hasReady || requests.hasWork);
+    if (buffers.firstSlot <= logDriver.chosenThrough)
+      buffers.releaseThrough(
+        Math.min(ports.state.appliedThrough, logDriver.chosenThrough, node.chosenThrough),
+      );
+  }
+
+  /** Returns true if there is a change, which makes all steps due. */
+  noteChanges(): boolean {
+    const { node, stateManager, logDriver, term } = this.deps;
+    const { softState } = node;
+    const trust = stateManager.trust.current;
+    const { isWritable } = logDriver;
+    if (softState === this.softState && trust === this.trust && isWritable === this.isLogWritable)
+      return false;
+    this.softState = softState;
+    this.trust = trust;
+    this.isLogWritable = isWritable;
+    term.update();
+    this.due.service = true;
+    this.due.notifier = true;
+    return true;
+  }
+
+  applyChosenSlots(input: LoopInput): void {
+    const { node, ports, stateManager } = this.deps;
+    const { chosenThrough } = node;
+    const waitingSlots = chosenThrough - ports.state.appliedThrough;
+    this.isApplyDeferred = waitingSlots > 0 && input === 'replication' && this.mayDeferApply(waitingSlots);
+    if (waitingSlots <= 0 || this.isApplyDeferred) return;
+    if (stateManager.applier.queuedBytes >= EARLY_NOTICE_BYTES) this.notifyChosenBeforeApplying();
+    stateManager.applier.pump(chosenThrough);
+    this.due.service = true;
+  }
+
+  /** Continues all that may wait for an applied slot, a response or a tick. */
+  private resumeService(): void {
+    const { stateManager, service, requests, notifier } = this.deps;
+    service.publishChanges?.();
+    requests.pump();
+    service.resumeQueuedWork();
+    // The service may have asked for a comparison of the states.
+    stateManager.divergence.poller.pump();
+    notifier.checkForHigherBallot();
   }
 
   /**
@@ -100,12 +159,13 @@ export class MainLoop {
    *
    * Why safe: a vote depends on the log, never on the state, and a follower's state may lag by any amount.
    */
-  private get mayDeferApply(): boolean {
-    const { node, options, ports, requests, service } = this.deps;
-    if (node.isLeading || requests.hasRecentRequests || service.slotUrgency() === 'apply') return false;
+  private mayDeferApply(waitingSlots: number): boolean {
+    const { node, options, requests, service } = this.deps;
     const { applyBatchSlots = APPLY_BATCH_SLOTS } = options;
-    const waitingSlots = node.chosenThrough - ports.state.appliedThrough;
-    if (waitingSlots <= 0 || waitingSlots >= applyBatchSlots) return false;
+    if (node.softState.leadingBallot !== null || waitingSlots >= applyBatchSlots) return false;
+    // Only an input that ends the deferral can make the slots urgent.
+    if (!this.isApplyDeferred && (requests.hasRecentRequests || service.slotUrgency() === 'apply'))
+      return false;
     return !this.hasManyBytesToApply || !node.isDiskIdle || this.isDrainScheduled;
   }
 
@@ -116,34 +176,55 @@ export class MainLoop {
   /** Executes the core's effects. */
   private execute(ready: Ready): void {
     const { steps, node, traffic, membership, logDriver, stateManager, catchUp, requests, ports } = this.deps;
-    steps.onReady(ready, node.isLeading);
-    // The callback tells the core of a `fetch` (a request for missing log entries) that could not be sent.
-    traffic.transmit(ready.send, (peer, type) => {
-      if (type === 'fetch') node.step({ type: 'unsent', peer });
-    });
-    if (ready.send.some(({ message }) => message.type === 'heartbeat')) membership.onHeartbeat();
+    const isLeading = node.softState.leadingBallot !== null;
+    steps.onReady(ready, isLeading);
     // The path through the followers is longer than that through the leader's own disk, so it begins first.
-    if (ready.persist && node.isLeading) ports.transport.flush?.();
+    const isUrgent = ready.persist !== null && isLeading;
+    if (ready.send.length > 0) {
+      traffic.transmit(ready.send, isUrgent, this.onUnsent);
+      if (ready.send.some(isHeartbeat)) membership.onHeartbeat();
+    }
+    if (isUrgent) ports.transport.flush?.();
     if (ready.persist) logDriver.write(ready.persist, ready.sendAfterPersist);
-    else traffic.transmit(ready.sendAfterPersist);
-    stateManager.applier.push(ready.chosen);
+    else if (ready.sendAfterPersist.length > 0) traffic.transmit(ready.sendAfterPersist);
+    if (ready.chosen.length > 0) stateManager.applier.push(ready.chosen);
     for (const { to, fromSlot, throughSlot } of ready.fetches) catchUp.serve(to, fromSlot, throughSlot);
-    requests.onReady(ready);
-    stateManager.snapshots.request(ready.snapshotFrom);
+    if (ready.confirmedReads.length + ready.refusedReads.length > 0) {
+      requests.onReads(ready);
+      this.due.service = true;
+    }
+    if (ready.snapshotFrom !== null) stateManager.snapshots.request(ready.snapshotFrom);
   }
+
+  /** Tells the core of a `fetch` (a request for missing log entries) that could not be sent. */
+  private readonly onUnsent = (peer: ReplicaId, type: Message['type']): void => {
+    if (type === 'fetch') this.deps.node.step({ type: 'unsent', peer });
+  };
 
   /** A log write is on disk, so the messages that waited for it are sent. */
   onPersisted(writeNumber: WriteNumber, deferredMessages: readonly Envelope[], persist: Persist): void {
-    const { steps, traffic, node, stateManager, ports, isStopped } = this.deps;
+    const { steps, traffic, node, logDriver, stateManager, ports, isStopped } = this.deps;
     if (isStopped()) return;
     steps.onWritten(persist, deferredMessages);
-    traffic.transmit(deferredMessages);
     // The votes go out before anything is applied.
-    if (deferredMessages.length > 0) ports.transport.flush?.();
+    if (deferredMessages.length > 0) {
+      traffic.transmit(deferredMessages, true);
+      ports.transport.flush?.();
+    }
     node.step({ type: 'persisted', writeNumber });
     stateManager.applier.onChosenThroughWritten();
     if (this.isApplyDeferred && this.hasManyBytesToApply) this.drainAtEndOfTurn();
-    this.drain('may-defer-apply');
+    this.due.service ||= this.awaitedOnDisk !== null;
+    if (this.awaitedOnDisk !== null && this.awaitedOnDisk <= logDriver.chosenThrough)
+      this.awaitedOnDisk = null;
+    this.drain('replication');
+  }
+
+  /** Has the log record all chosen slots as such, and then resumes the service. */
+  persistChosenThrough(): void {
+    const { node } = this.deps;
+    this.awaitedOnDisk = node.chosenThrough;
+    node.step({ type: 'persist-chosen-through' });
   }
 
   /** The state manager has applied a slot. */
@@ -165,20 +246,10 @@ export class MainLoop {
     service.onStateReplaced();
   }
 
-  /**
-   * Sends followers that wait for it a notice of the newly chosen slots. Under load this is skipped, because the next
-   * proposal follows soon and carries the same information. If none follows, the next tick sends the notice.
-   */
-  private notifyChosen(): void {
-    const { node, requests } = this.deps;
-    if (node.hasPendingNotice && requests.lastSlotCommands <= NOTICE_COMMANDS_MAX)
-      node.step({ type: 'tell-chosen' });
-  }
-
   /** Lets the followers that wait for the chosen slots apply them at the same time as the leader, if that takes long. */
   private notifyChosenBeforeApplying(): void {
-    const { node, stateManager, ports } = this.deps;
-    if (!node.hasPendingNotice || stateManager.applier.queuedBytes < EARLY_NOTICE_BYTES) return;
+    const { node, ports } = this.deps;
+    if (!node.hasPendingNotice) return;
     node.step({ type: 'tell-chosen' });
     for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
     ports.transport.flush?.();
@@ -202,12 +273,13 @@ export class MainLoop {
    * Runs the loop; called after each input. It terminates because ports complete only asynchronously. After an error
    * the loop never runs again, and the host exits or stops the replica.
    */
-  drain(policy: ApplyPolicy = 'apply-now'): void {
-    if (this.hasFailed) return this.deps.finishStop();
+  drain(input: LoopInput = 'other'): void {
+    this.due.service ||= input === 'other';
+    if (this.hasFailed) return this.afterInput?.();
     if (this.isRunning || this.deps.isStopped()) return;
     this.isRunning = true;
     try {
-      this.run(policy);
+      this.run(input);
     } catch (error) {
       const { onInternalError } = this.deps.ports.listeners ?? {};
       if (onInternalError !== undefined) {
@@ -221,7 +293,7 @@ export class MainLoop {
       throw asInternalError(error);
     }
     this.isRunning = false;
-    this.deps.finishStop();
+    this.afterInput?.();
   }
 
   /** Called before an input that reads the state at once, such as a stale read. */
@@ -304,3 +376,5 @@ export function rethrowAsInternalError<Result>(work: () => Result): Result {
     throw asInternalError(error);
   }
 }
+
+const isHeartbeat = ({ message }: Envelope): boolean => message.type === 'heartbeat';

@@ -233,9 +233,10 @@ export interface Transport {
   /**
    * Sends one or more encoded peer messages (peer-codec). Returns false if they were definitely not sent, because there
    * is no connection or too much is queued. True does not mean that they arrive. If `bytes` are pooled, the
-   * transport retains them until it has written them, or copies them (BUFFERS.md).
+   * transport retains them until it has written them, or copies them (BUFFERS.md). With `willFlush`, the caller
+   * calls flush() before it returns, so nothing has to be scheduled for the end of the turn.
    */
-  send(to: ReplicaId, bytes: Uint8Array): boolean;
+  send(to: ReplicaId, bytes: Uint8Array, willFlush?: boolean): boolean;
   /**
    * Like send(), but the message may wait for up to SEND_DELAY_MS, to travel together with later ones. The order is
    * kept: the next send() to the same peer releases it.

@@ -74,7 +74,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       isDiskFull: () => this.isDiskFull,
       isStopped: () => this.stopped,
       isStopping: () => this.onStopped !== null,
-      finishStop: () => this.finishStop(),
     });
     this.identity = this.internals.identity;
     const { electionTicks, reportTicks } = this.internals.membership.progress;
@@ -143,6 +142,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     requests.tick(wallMs);
     this.shutdownTicksLeft -= 1;
     loop.drain();
+    this.internals.notifier.checkLag();
   }
 
   get isIdle(): boolean {
@@ -159,14 +159,14 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     const { service, inbox, loop, buffers } = this.internals;
     buffers.onReceived(bytes);
     let messages = 0;
-    let hasOnlyAccepts = true;
+    let isReplication = true;
     service.codec.decodeFrame(bytes, ({ writeNumber, message }) => {
       messages += 1;
-      hasOnlyAccepts &&= message.type === 'accept';
+      isReplication &&= message.type === 'accept' || message.type === 'accepted';
       if (!ROUTINE_MESSAGES.has(message.type)) this.idleTicks = 0;
       rethrowAsInternalError(() => inbox.dispatch(from, writeNumber, message));
     });
-    loop.drain(hasOnlyAccepts ? 'may-defer-apply' : 'apply-now');
+    loop.drain(isReplication ? 'replication' : 'other');
     return messages;
   }
 
@@ -177,14 +177,14 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     supportedVersion: number,
     holdsUpgrade = false,
   ): void {
-    const { neighbors, sites, membership, stateManager, node, notifier } = this.internals;
+    const { neighbors, sites, membership, stateManager, node, notifier, loop } = this.internals;
     neighbors.onConnected(from, address, supportedVersion, holdsUpgrade);
     sites.onConnected();
     membership.onConnected(from);
     stateManager.divergence.poller.onPeerConnected();
     if (clusterId !== '') node.onClusterExists(clusterId);
     notifier.updatePeers();
-    notifier.notifyHost();
+    loop.onProgress();
   }
 
   /** Every HOST:PORT at which a member may be, according to the log and to this replica's options. */
@@ -265,6 +265,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     if (inProgress === 'fail-requests') requests.failAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
     loop.applyDeferredSlots();
     this.onStopped = done;
+    loop.afterInput = () => this.finishStop();
     tracer.event('info', 'replica-stop');
     node.step({ type: 'transfer', to: membership.progress.successor });
     node.killRole('proposer');

@@ -38,11 +38,11 @@ export interface LogService {
 
   /** Called on every tick, before waiting requests are retried or timed out. */
   onTick(wallMs: number): void;
-  /** Tells observers what the applied slots have changed. Called in every pass, before reads are served. */
+  /** Tells observers what the applied slots have changed. Called before reads are served, whenever resumeQueuedWork() is. */
   publishChanges?(): void;
   /**
    * Passes the commands and reads that the service has queued to the log, and continues whatever has waited for a slot or
-   * a response. Called at the end of every pass. If it gives the log work, another pass follows at once.
+   * a response. Called at the end of a pass, unless only replication has moved on (loop.ts). If it gives the log work, another pass follows at once.
    */
   resumeQueuedWork(): void;
   slotUrgency(): SlotUrgency;

@@ -51,7 +51,7 @@ function startTraffic(isLate: boolean) {
       transport as Transport,
       new LogBuffers({}),
       () => ({ ballot: { counter: 0, replicaId: 0, incarnation: '' }, appliedThrough: 0 }),
-      () => false,
+      { mayDelay: () => false },
     ),
     sent,
     ahead,

@@ -53,7 +53,7 @@ class Replica {
 
   fork(): Replica {
     const fork = new Replica(this.chosenThrough, new Set(this.flags));
-    Object.assign(fork.trust, { value: this.trust.current });
+    Object.assign(fork.trust, { current: this.trust.current });
     return fork;
   }
 

@@ -93,18 +93,18 @@ export class ReplicaHost {
   observe(log: LogStore): LogStore {
     const { observer } = this.#ports;
     return new ObservedLog(log, {
-      onWriteStart: () => {
-        this.#slowness.onWriteStart();
+      onWriteStart: (nowMs) => {
+        this.#slowness.onWriteStart(nowMs);
         observer?.onLogWriteStart();
       },
-      onWritten: (entries, bytes, seconds) => {
-        this.#slowness.onWriteEnd();
+      onWritten: (entries, bytes, seconds, nowMs) => {
+        this.#slowness.onWriteEnd(nowMs);
         observer?.onLogWritten(seconds);
         this.metrics.onLogWritten(entries, bytes, seconds);
         this.#guard?.onLogWritten();
       },
       onFailure: (error) => {
-        this.#slowness.onWriteEnd();
+        this.#slowness.onWriteEnd(performance.now());
         this.#onStoreError('log', error);
       },
     });

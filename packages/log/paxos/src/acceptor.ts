@@ -11,7 +11,7 @@
  */
 import { compareBallots } from './ballot.js';
 import type { ConfigurationSequence } from './configuration.js';
-import { invariant } from './invariant.js';
+import { InvariantError } from './invariant.js';
 import type { Accept, Heartbeat, Prepare, PromiseMessage } from './messages.js';
 import type { Outbox } from './outbox.js';
 import { RULES, type Rules } from './rules.js';
@@ -134,11 +134,8 @@ export class Acceptor {
     const held = this.accepted.get(slot);
     // A retransmitted accept. The entry is on disk or about to be, and the response waits for that write.
     if (held && compareBallots(held.ballot, ballot) === 0) return;
-    invariant(
-      !held || compareBallots(held.ballot, ballot) < 0,
-      'S2',
-      `slot ${slot} accepted at a lower ballot`,
-    );
+    if (held && compareBallots(held.ballot, ballot) > 0)
+      throw new InvariantError('S2', `slot ${slot} accepted at a lower ballot`);
     const entry: SlotEntry = { slot, ballot, value, chosen: false };
     this.accepted.set(slot, entry);
     this.out.persistEntry(entry);

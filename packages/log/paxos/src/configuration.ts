@@ -25,7 +25,7 @@ export function votersOf(configuration: Configuration): Member[] {
   return configuration.members.filter((member) => member.role !== 'learner');
 }
 
-/** The same as `votersOf(configuration).length`, without building the list. Quorums are checked after every input. */
+/** The same as `votersOf(configuration).length`, without building the list. */
 function countVoters(configuration: Configuration): number {
   let count = 0;
   for (const { role } of configuration.members) if (role !== 'learner') count += 1;
@@ -39,9 +39,9 @@ export function clusterVersionOf(configuration: Configuration | null | undefined
 
 /** The member with this replica id and incarnation, if the configuration lists it. */
 export function memberOf(configuration: Configuration, identity: Identity): Member | undefined {
-  return configuration.members.find(
-    (member) => member.replicaId === identity.replicaId && member.incarnation === identity.incarnation,
-  );
+  for (const member of configuration.members)
+    if (member.replicaId === identity.replicaId && member.incarnation === identity.incarnation) return member;
+  return undefined;
 }
 
 export function isVoterOf(configuration: Configuration, identity: Identity): boolean {
@@ -105,39 +105,33 @@ export function trimConfigurations(list: readonly ConfigurationAt[], through: Sl
  * acceptors agree about who votes on s.
  */
 export class ConfigurationSequence {
-  private list: ConfigurationAt[];
+  all: readonly ConfigurationAt[] = [];
+  latest: ConfigurationAt | undefined;
+  /** False until this replica knows the initial configuration, that is, knows that the cluster is bootstrapped. */
+  isBootstrapped = false;
+  alpha = 1;
 
   constructor(recovered: readonly ConfigurationAt[]) {
-    this.list = [...recovered];
+    this.set([...recovered]);
   }
 
-  get all(): readonly ConfigurationAt[] {
-    return this.list;
-  }
-
-  /** False until this replica knows the initial configuration, that is, knows that the cluster is bootstrapped. */
-  get isBootstrapped(): boolean {
-    return this.list.length > 0;
-  }
-
-  get alpha(): number {
-    return this.list[0]?.configuration.alpha ?? 1;
-  }
-
-  get latest(): ConfigurationAt | undefined {
-    return this.list.at(-1);
+  private set(list: readonly ConfigurationAt[]): void {
+    this.all = list;
+    this.latest = list.at(-1);
+    this.isBootstrapped = list.length > 0;
+    this.alpha = list[0]?.configuration.alpha ?? 1;
   }
 
   /** The configuration that governs `slot`, or null before the cluster is bootstrapped. */
   at(slot: Slot): Configuration | null {
-    if (this.list.length === 0) return null;
+    if (this.all.length === 0) return null;
     const decidedBy = Math.max(1, slot - this.alpha);
-    for (let i = this.list.length - 1; i >= 0; i--) {
-      const entry = this.list[i] as ConfigurationAt;
+    for (let i = this.all.length - 1; i >= 0; i--) {
+      const entry = this.all[i] as ConfigurationAt;
       if (entry.slot <= decidedBy) return entry.configuration;
     }
     // A snapshot contains only the configurations that are still needed. The oldest of them governs here.
-    return (this.list[0] as ConfigurationAt).configuration;
+    return (this.all[0] as ConfigurationAt).configuration;
   }
 
   /**
@@ -152,12 +146,12 @@ export class ConfigurationSequence {
       `configuration of slot ${slot} after that of ${latest?.slot}`,
     );
     if (configuration.replaces !== (latest?.slot ?? 0)) return false;
-    this.list.push({ slot, configuration });
+    this.set([...this.all, { slot, configuration }]);
     return true;
   }
 
   trim(through: Slot): void {
-    this.list = trimConfigurations(this.list, through);
+    this.set(trimConfigurations(this.all, through));
   }
 
   /**
@@ -166,21 +160,21 @@ export class ConfigurationSequence {
    * missing between them and the oldest known one.
    */
   restore(onDisk: readonly ConfigurationAt[]): void {
-    const [oldest] = this.list;
+    const [oldest] = this.all;
     const older = onDisk.filter(({ slot }) => slot < (oldest?.slot ?? 0));
-    if (older.at(-1)?.slot === oldest?.configuration.replaces) this.list.unshift(...older);
+    if (older.at(-1)?.slot === oldest?.configuration.replaces) this.set([...older, ...this.all]);
   }
 
   /** Adopts the configurations of a snapshot taken at slot `through`. Those chosen after that slot are kept. */
   replace(list: readonly ConfigurationAt[], through: Slot): void {
-    this.list = [...list, ...this.list.filter((entry) => entry.slot > through)];
+    this.set([...list, ...this.all.filter((entry) => entry.slot > through)]);
   }
 
   /** The configuration that governs `slot`, and those chosen after it. */
   from(slot: Slot): Configuration[] {
     const current = this.at(slot);
-    const first = this.list.findIndex(({ configuration }) => configuration === current);
-    return first < 0 ? [] : this.list.slice(first).map(({ configuration }) => configuration);
+    const first = this.all.findIndex(({ configuration }) => configuration === current);
+    return first < 0 ? [] : this.all.slice(first).map(({ configuration }) => configuration);
   }
 
   /**
@@ -195,11 +189,17 @@ export class ConfigurationSequence {
 
   /** Is this identity a voter in a configuration that governs `slot` or later ones? */
   isVoterFrom(slot: Slot, identity: Identity): boolean {
-    return this.from(slot).some((configuration) => isVoterOf(configuration, identity));
+    const current = this.at(slot);
+    for (let i = this.all.length - 1; i >= 0; i--) {
+      const { configuration } = this.all[i] as ConfigurationAt;
+      if (isVoterOf(configuration, identity)) return true;
+      if (configuration === current) break;
+    }
+    return false;
   }
 
   /** True if any known configuration lists this incarnation. */
   listsMember(identity: Identity): boolean {
-    return this.list.some(({ configuration }) => memberOf(configuration, identity) !== undefined);
+    return this.all.some(({ configuration }) => memberOf(configuration, identity) !== undefined);
   }
 }

@@ -14,9 +14,9 @@ import { compareBallots } from './ballot.js';
 import { isPhase2Quorum, type Votes } from './configuration.js';
 import type { PaxosContext } from './context.js';
 import { HOLD_OFF_TIMEOUTS } from './election.js';
-import { invariant } from './invariant.js';
+import { InvariantError, invariant } from './invariant.js';
+import type { Learner } from './learner.js';
 import type { Accept, Heartbeat, Message } from './messages.js';
-import type { ConfirmedRead } from './read-rounds.js';
 import { ReadRounds } from './read-rounds.js';
 import type { PromiseSet } from './safe-value.js';
 import { sameValue } from './value.js';
@@ -47,6 +47,14 @@ const RESEND_SLOTS = 32;
 
 export class Leadership {
   readonly reads: ReadRounds;
+  /**
+   * True if the leader knows everything that may have been chosen before its ballot: the barrier is chosen, no reported
+   * value is left to propose, and a quorum of the next slot's voters has promised. Without the last condition, that
+   * slot may have been chosen by members that have not been asked yet. (S7)
+   */
+  established = false;
+  /** The `chosenThrough` for which advance() has run. Null if a promise has arrived since. */
+  private advancedAt: Slot | null = null;
   private nextSlot: Slot;
   readonly inFlight = new Map<Slot, InFlightProposal>();
   /**
@@ -83,21 +91,22 @@ export class Leadership {
 
   constructor(
     private readonly context: PaxosContext,
+    /** The leadership ends before this role is killed. */
+    private readonly learner: Learner,
     readonly ballot: Ballot,
     /** The result of phase 1: who has promised, and which accepted values they reported. */
     readonly promises: PromiseSet,
   ) {
     this.reads = new ReadRounds(context.options.readRoundsMax);
-    this.nextSlot = this.chosenThrough + 1;
+    this.nextSlot = this.learner.chosenThrough + 1;
     invariant(
-      this.chosenThrough >= promises.chosenThrough,
+      this.learner.chosenThrough >= promises.chosenThrough,
       'S3',
       'leading before all chosen values are learned',
     );
-    promises.forgetThrough(this.chosenThrough);
+    promises.forgetThrough(this.learner.chosenThrough);
     context.election.lead(ballot);
     this.beginRound();
-    this.pump();
   }
 
   /** May a client's value be proposed now? Not before everything that phase 1 found is proposed. */
@@ -106,23 +115,8 @@ export class Leadership {
       this.readBarrier > 0 &&
       this.promises.lastReported < this.nextSlot &&
       this.promises.chosenThrough < this.nextSlot &&
-      this.nextSlot <= this.chosenThrough + this.context.options.inFlightSlots &&
+      this.nextSlot <= this.learner.chosenThrough + this.context.options.inFlightSlots &&
       this.mayProposeIn(this.nextSlot)
-    );
-  }
-
-  /**
-   * True if the leader knows everything that may have been chosen before its ballot: the barrier is chosen, no reported
-   * value is left to propose, and a quorum of the next slot's voters has promised. Without the last condition, that
-   * slot may have been chosen by members that have not been asked yet. (S7)
-   */
-  get established(): boolean {
-    const { chosenThrough, promises } = this;
-    const isPastBarrier = this.context.rules.isPastBarrier(chosenThrough, this.readBarrier);
-    if (!isPastBarrier || promises.chosenThrough > chosenThrough) return false;
-    const configuration = this.context.configurations.at(chosenThrough + 1);
-    return (
-      promises.lastReported < this.nextSlot && configuration !== null && this.isPromisedBy(configuration)
     );
   }
 
@@ -157,7 +151,7 @@ export class Leadership {
       proposal.votes.set(from.replicaId, from.incarnation);
       const configuration = this.configurationFor(slot, proposal.value);
       if (configuration && isPhase2Quorum(configuration, proposal.votes)) {
-        this.context.learner?.learn(slot, proposal.value, this.ballot);
+        this.learner.learn(slot, proposal.value, this.ballot);
         this.inFlight.delete(slot);
         this.lastWriteQuorum = proposal.votes;
       }
@@ -212,19 +206,34 @@ export class Leadership {
 
   /** Queues a linearizable read. `token` is the caller's id for it. */
   onRead(token: number): void {
-    if (this.reads.add(token, this.chosenThrough, this.established)) this.beginRound();
+    if (this.reads.add(token, this.learner.chosenThrough, this.established)) this.beginRound();
+  }
+
+  /** A page of a late promise has been added to `promises`. */
+  onPromise(): void {
+    this.advancedAt = null;
   }
 
   /**
-   * Removes chosen slots from the in-flight set. Returns false if one of them was chosen with a value other than ours,
+   * Makes the progress that an input has made possible. Returns false if a slot was chosen with a value other than ours,
    * and therefore at a higher ballot. This leader must then send nothing more.
    *
    * Why it matters: a follower that accepted our value at our ballot would conclude from our chosenThrough that our
    *   value was chosen. (S4)
    */
-  dropChosenInFlight(): boolean {
+  pump(): boolean {
+    if (this.advancedAt !== this.learner.chosenThrough) {
+      if (!this.dropChosenInFlight()) return false;
+      this.advance();
+    }
+    if (!this.reads.isIdle) this.confirmReads();
+    return true;
+  }
+
+  /** Removes chosen slots from the in-flight set. Returns false if one of them was chosen with a value other than ours. */
+  private dropChosenInFlight(): boolean {
     for (const [slot, proposal] of this.inFlight) {
-      if (slot > this.chosenThrough) break;
+      if (slot > this.learner.chosenThrough) break;
       this.inFlight.delete(slot);
       const chosen = this.context.out.chosen.find((entry) => entry.slot === slot);
       if (!chosen || !sameValue(chosen.value, proposal.value)) return false;
@@ -232,21 +241,32 @@ export class Leadership {
     return true;
   }
 
-  /**
-   * Proposes the remaining values that phase 1 reported, and returns the reads that are newly confirmed. Called after
-   * every input.
-   */
-  pump(): ConfirmedRead[] {
+  /** Does and derives all that depends only on the promises and the chosen slots. */
+  private advance(): void {
+    const { promises, context } = this;
+    const { chosenThrough } = this.learner;
+    this.advancedAt = chosenThrough;
     this.proposeRecoveredValues();
+    const configuration = context.configurations.at(chosenThrough + 1);
+    if (configuration !== null) this.reads.setConfiguration(configuration);
+    this.established =
+      context.rules.isPastBarrier(chosenThrough, this.readBarrier) &&
+      promises.chosenThrough <= chosenThrough &&
+      promises.lastReported < this.nextSlot &&
+      configuration !== null &&
+      promises.isQuorumOf(configuration);
+  }
+
+  private confirmReads(): void {
+    const { reads, context } = this;
     // The voters of the next configuration must also promise and respond. No read is confirmed without them.
-    const configuration = this.context.configurations.at(this.chosenThrough + 1);
-    if (!configuration) return [];
-    this.reads.setConfiguration(configuration);
-    if (this.established && this.reads.release(this.chosenThrough)) this.beginRound();
-    const confirmed = this.isPromisedBy(configuration) ? this.reads.takeConfirmed(configuration) : [];
-    if (confirmed.length > 0) this.lastReadQuorum = this.reads.votesFor(this.reads.confirmed);
-    if (this.reads.wantsRound) this.beginRound();
-    return confirmed;
+    const configuration = context.configurations.at(this.learner.chosenThrough + 1);
+    if (!configuration) return;
+    if (this.established && reads.release(this.learner.chosenThrough)) this.beginRound();
+    const confirmed = this.promises.isQuorumOf(configuration) ? reads.takeConfirmed(configuration) : [];
+    if (confirmed.length > 0) this.lastReadQuorum = reads.votesFor(reads.confirmed);
+    if (reads.wantsRound) this.beginRound();
+    context.out.confirmedReads.push(...confirmed);
   }
 
   /** Returns false if no phase-2 quorum has responded for a long time. The leader must then step down. */
@@ -261,7 +281,7 @@ export class Leadership {
     // A promise may have reported chosen slots whose values we cannot fetch, because that member is gone. Then step
     // down: only a new phase 1 can determine those values.
     this.ticksMissingChosenValues =
-      this.promises.chosenThrough > this.chosenThrough ? this.ticksMissingChosenValues + 1 : 0;
+      this.promises.chosenThrough > this.learner.chosenThrough ? this.ticksMissingChosenValues + 1 : 0;
     if (this.ticksMissingChosenValues > timing.electionTicks * MISSING_CHOSEN_VALUES_TIMEOUTS) return false;
     this.context.election.lead(this.ballot);
     if (this.ticksSinceHeartbeat >= timing.heartbeatTicks) {
@@ -279,7 +299,7 @@ export class Leadership {
 
   /** True if a phase-2 quorum has responded since the last time one did. */
   private hasQuorumResponded(): boolean {
-    const configuration = this.context.configurations.at(this.chosenThrough + 1);
+    const configuration = this.context.configurations.at(this.learner.chosenThrough + 1);
     if (!configuration || !isPhase2Quorum(configuration, this.respondedMembers)) return false;
     this.respondedMembers.clear();
     return true;
@@ -292,7 +312,7 @@ export class Leadership {
    */
   private proposeRecoveredValues(): void {
     for (;;) {
-      this.nextSlot = Math.max(this.nextSlot, this.chosenThrough + 1);
+      this.nextSlot = Math.max(this.nextSlot, this.learner.chosenThrough + 1);
       const slot = this.nextSlot;
       // A late promise reported more chosen slots. They must be learned, not proposed in.
       if (slot <= this.promises.chosenThrough) return;
@@ -313,9 +333,10 @@ export class Leadership {
   private mayProposeIn(slot: Slot): boolean {
     const { configurations } = this.context;
     if (slot === 1) return !configurations.isBootstrapped;
-    if (!configurations.isBootstrapped || slot > this.chosenThrough + configurations.alpha) return false;
+    if (!configurations.isBootstrapped || slot > this.learner.chosenThrough + configurations.alpha)
+      return false;
     const configuration = configurations.at(slot);
-    return configuration !== null && this.isPromisedBy(configuration);
+    return configuration !== null && this.promises.isQuorumOf(configuration);
   }
 
   /** Has a phase-1 quorum of the slot's configuration reported what it accepted there? */
@@ -329,52 +350,38 @@ export class Leadership {
     return latest && latest.configuration.replaces > 0 ? latest.slot + alpha : 0;
   }
 
-  private isPromisedBy(configuration: Configuration): boolean {
-    return this.context.rules.holdsPromises(configuration, this.promises.votes());
-  }
-
   private proposeIn(slot: Slot, value: Value): void {
-    invariant(
-      slot > this.chosenThrough && slot > this.promises.chosenThrough,
-      'S3',
-      `slot ${slot} is chosen`,
-    );
-    invariant(!this.inFlight.has(slot), 'S4', `a second value for slot ${slot}`);
+    if (slot <= this.learner.chosenThrough || slot <= this.promises.chosenThrough)
+      throw new InvariantError('S3', `slot ${slot} is chosen`);
+    if (this.inFlight.has(slot)) throw new InvariantError('S4', `a second value for slot ${slot}`);
     this.nextSlot = slot + 1;
     this.promises.forgetThrough(slot);
     this.inFlight.set(slot, { value, votes: new Map(), waitedTicks: 0, sentInRound: this.reads.round });
-    this.sendAccept(this.peers(), slot, value);
-    this.notifiedThrough = this.chosenThrough;
-    this.acceptLocally(slot, value);
+    this.sendAccept(this.peers(), true, slot, value);
+    this.notifiedThrough = this.learner.chosenThrough;
   }
 
-  private sendAccept(to: readonly ReplicaId[], slot: Slot, value: Value): void {
-    this.context.out.sendNow(to, this.acceptMessageFor(slot, value));
-  }
-
-  /**
-   * Our own vote counts like any other: when its response arrives, after the write. (S1) The argument `true` makes the
-   * acceptor respond with its vote.
-   */
-  private acceptLocally(slot: Slot, value: Value): void {
-    this.context.acceptor?.onAccept(this.self.replicaId, this.acceptMessageFor(slot, value), true);
+  /** Our own vote counts like any other: when its response arrives, after the write. (S1) */
+  private sendAccept(peers: readonly ReplicaId[], isForSelfToo: boolean, slot: Slot, value: Value): void {
+    const { acceptor, options, out } = this.context;
+    const { chosenThrough } = this.learner;
+    const accept: Accept = { type: 'accept', ballot: this.ballot, slot, value, chosenThrough };
+    out.sendNow(peers, accept);
+    if (isForSelfToo) acceptor?.onAccept(options.identity.replicaId, accept, true);
   }
 
   get hasPendingNotice(): boolean {
-    return this.noticeSubscribers.size > 0 && this.notifiedThrough < this.chosenThrough;
+    return this.noticeSubscribers.size > 0 && this.notifiedThrough < this.learner.chosenThrough;
   }
 
   /** Sends chosenThrough to the waiting members. The others learn it from the next message. */
   sendChosenNotice(): void {
     if (!this.hasPendingNotice) return;
-    const { ballot, chosenThrough } = this;
+    const { ballot } = this;
+    const { chosenThrough } = this.learner;
     this.notifiedThrough = chosenThrough;
     const to = this.peers().filter((id) => this.noticeSubscribers.has(id));
     this.context.out.sendNow(to, { type: 'notice', ballot, chosenThrough });
-  }
-
-  private acceptMessageFor(slot: Slot, value: Value): Accept {
-    return { type: 'accept', ballot: this.ballot, slot, value, chosenThrough: this.chosenThrough };
   }
 
   /** Broadcasts the next heartbeat. Our own acceptor responds to it like any other. */
@@ -386,11 +393,11 @@ export class Leadership {
       type: 'heartbeat',
       ballot: this.ballot,
       round,
-      chosenThrough: this.chosenThrough,
+      chosenThrough: this.learner.chosenThrough,
       digest: verdict,
     };
     out.sendNow(this.peers(), heartbeat);
-    this.notifiedThrough = this.chosenThrough;
+    this.notifiedThrough = this.learner.chosenThrough;
     if (acceptor?.hasNoHigherPromise(heartbeat)) this.onHeartbeatAnswer(this.self, this.ballot, round);
   }
 
@@ -448,12 +455,8 @@ export class Leadership {
       if (++dueSlots > RESEND_SLOTS) break;
       proposal.waitedTicks = 0;
       proposal.sentInRound = this.reads.round;
-      this.sendAccept(
-        missingVoters.filter((id) => id !== this.self.replicaId),
-        slot,
-        proposal.value,
-      );
-      if (missingVoters.includes(this.self.replicaId)) this.acceptLocally(slot, proposal.value);
+      const peers = missingVoters.filter((id) => id !== this.self.replicaId);
+      this.sendAccept(peers, peers.length < missingVoters.length, slot, proposal.value);
     }
   }
 
@@ -494,12 +497,12 @@ export class Leadership {
   /** The other members of the configurations that govern the next slot or later ones. */
   private peers(): readonly ReplicaId[] {
     const { configurations, options } = this.context;
-    const current = configurations.at(this.chosenThrough + 1);
+    const current = configurations.at(this.learner.chosenThrough + 1);
     const latest = configurations.latest?.configuration;
     if (this.cachedPeers?.current === current && this.cachedPeers.latest === latest)
       return this.cachedPeers.ids;
     const memberIds = configurations.isBootstrapped
-      ? configurations.replicasFrom(this.chosenThrough + 1)
+      ? configurations.replicasFrom(this.learner.chosenThrough + 1)
       : options.initialMembers.map((member) => member.id);
     const ids = memberIds.filter((id) => id !== this.self.replicaId);
     this.cachedPeers = { current, latest, ids };
@@ -508,9 +511,5 @@ export class Leadership {
 
   private get self(): Identity {
     return this.context.options.identity;
-  }
-
-  private get chosenThrough(): Slot {
-    return this.context.learner?.chosenThrough ?? 0;
   }
 }

@@ -13,7 +13,6 @@ import { compareBallots } from './ballot.js';
 import { chosenThroughOf, type PaxosContext } from './context.js';
 import { RollbackDetector } from './rollback-detector.js';
 import type { Accept, EagerAnswer, Heartbeat, HeartbeatAnswer, Message, Notice, Probe } from './messages.js';
-import type { Proposer } from './proposer.js';
 import type { Ballot, Identity, WriteNumber, ReplicaId, Slot } from './types.js';
 
 export class MessageHandler {
@@ -26,11 +25,7 @@ export class MessageHandler {
   snapshotFrom: ReplicaId | null = null;
   private readonly rollbackDetector = new RollbackDetector();
 
-  constructor(
-    private readonly context: PaxosContext,
-    /** Returns null while the proposer is killed. */
-    private readonly currentProposer: () => Proposer | null,
-  ) {}
+  constructor(private readonly context: PaxosContext) {}
 
   /**
    * `senderWriteNumber` came with the message. `ownWriteNumber` is needed only to check a claim that we were rolled
@@ -49,29 +44,29 @@ export class MessageHandler {
       case 'probe':
         return this.onProbe(from, message);
       case 'probe-answer':
-        return this.proposer?.onProbeAnswer(from, message);
+        return this.context.proposer?.onProbeAnswer(from, message);
       case 'prepare':
         if (this.rejectIfNonVoter(from) || !acceptor) return;
         acceptor.onPrepare(from.replicaId, message);
-        this.proposer?.onHigherBallot(acceptor.promised);
+        this.context.proposer?.onHigherBallot(acceptor.promised);
         if (compareBallots(message.ballot, acceptor.promised) === 0)
           this.context.election.onCandidateMessage(message.ballot);
         return;
       case 'promise':
-        return this.proposer?.onPromise(from, message);
+        return this.context.proposer?.onPromise(from, message);
       case 'accept':
         return this.onAccept(from, message);
       case 'accepted':
-        return this.proposer?.leadership?.onAccepted(from, message.ballot, message.slots);
+        return this.context.proposer?.leadership?.onAccepted(from, message.ballot, message.slots);
       case 'nack':
-        return this.proposer?.onHigherBallot(message.promised);
+        return this.context.proposer?.onHigherBallot(message.promised);
       case 'heartbeat':
         return this.onHeartbeat(from, message);
       // An `eager-answer` is a heartbeat response that also asks to be notified at once of newly chosen slots.
       case 'heartbeat-answer':
       case 'eager-answer':
         learner?.recordPeerProgress(from.replicaId, message.chosenThrough);
-        return this.proposer?.leadership?.onHeartbeatAnswer(
+        return this.context.proposer?.leadership?.onHeartbeatAnswer(
           from,
           message.ballot,
           message.round,
@@ -98,7 +93,8 @@ export class MessageHandler {
         return learner?.onTruncated(from.replicaId);
       // Leadership transfer (Raft: TimeoutNow).
       case 'take-over':
-        if (acceptor && compareBallots(message.ballot, acceptor.promised) >= 0) this.proposer?.startPrepare();
+        if (acceptor && compareBallots(message.ballot, acceptor.promised) >= 0)
+          this.context.proposer?.startPrepare();
         return;
       case 'rolled-back':
         // `heard` is the highest write number that the peer has seen from us. Ignore it while the acceptor is down: a
@@ -128,7 +124,7 @@ export class MessageHandler {
 
   private onRollbackDetected(): void {
     this.rolledBack = true;
-    this.proposer?.abandon();
+    this.context.proposer?.abandon();
     this.context.out.dropMessages();
   }
 
@@ -155,8 +151,8 @@ export class MessageHandler {
 
   /** A leader is active at or above the ballot that we promised. Our own proposer abandons what it was doing. */
   private followLeader(ballot: Ballot): void {
-    this.proposer?.onHigherBallot(ballot);
-    if (this.proposer?.state.phase === 'probing') this.proposer.abandon();
+    this.context.proposer?.onHigherBallot(ballot);
+    if (this.context.proposer?.state.phase === 'probing') this.context.proposer.abandon();
     this.context.election.onLeaderMessage(ballot);
   }
 
@@ -167,7 +163,7 @@ export class MessageHandler {
   onPartialFrame(peer: ReplicaId): void {
     const { acceptor, digest, election, learner, out } = this.context;
     learner?.onPartialFrame(peer);
-    this.proposer?.onPartialFrame(peer);
+    this.context.proposer?.onPartialFrame(peer);
     const ballot = election.leaderBallot;
     if (!ballot || ballot.replicaId !== peer) return;
     election.holdOff();
@@ -236,10 +232,6 @@ export class MessageHandler {
     if (configurations.isBootstrapped)
       return configurations.isVoterFrom((acceptor?.chosenThrough ?? this.chosenThrough) + 1, identity);
     return mayBootstrap && initialMembers.some((member) => member.id === identity.replicaId);
-  }
-
-  private get proposer(): Proposer | null {
-    return this.currentProposer();
   }
 
   private get chosenThrough(): Slot {

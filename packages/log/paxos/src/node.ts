@@ -34,6 +34,7 @@ import { RULES } from './rules.js';
 import type {
   Ballot,
   ClusterId,
+  Configuration,
   Identity,
   WriteNumber,
   RecoveredLog,
@@ -57,7 +58,21 @@ export interface NodeStatus {
   readonly chosenThrough: Slot;
 }
 
+/** The facts that seldom change (etcd: SoftState). The object is replaced when one does, so a host need only compare that. */
+export interface SoftState {
+  /** 0 when no live leader is known. */
+  readonly leader: ReplicaId;
+  /** The ballot at which this replica leads, or null if it does not lead. */
+  readonly leadingBallot: Ballot | null;
+  readonly isEstablished: boolean;
+  /** That of the next slot. */
+  readonly configuration: Configuration | null;
+  readonly rolledBack: boolean;
+}
+
 export class PaxosNode {
+  /** As of the end of the last call that has changed the node. */
+  softState: SoftState;
   /** The configurations chosen so far. */
   readonly configurations: ConfigurationSequence;
   readonly context: PaxosContext;
@@ -65,7 +80,6 @@ export class PaxosNode {
   private readonly out: Outbox;
   private readonly election: Election;
   private readonly messageHandler: MessageHandler;
-  proposer: Proposer | null;
   /** True while the write of a Ready is in flight, or a failed log is being recovered. */
   private isWriteInFlight = false;
   /** The number of our last synced write. */
@@ -93,14 +107,40 @@ export class PaxosNode {
       election: this.election,
       acceptor: null,
       learner: null,
+      proposer: null,
       digest: { slot: 0, hash: '' },
       verdict: { slot: 0, hash: '' },
       bootstrappedElsewhere: false,
     };
     this.context.acceptor = this.buildAcceptor(recovered);
     this.context.learner = this.buildLearner(recovered);
-    this.proposer = new Proposer(this.context);
-    this.messageHandler = new MessageHandler(this.context, () => this.proposer);
+    this.context.proposer = new Proposer(this.context);
+    this.messageHandler = new MessageHandler(this.context);
+    const configuration = this.configurations.at(this.chosenThrough + 1);
+    this.softState = {
+      leader: 0,
+      leadingBallot: null,
+      isEstablished: false,
+      configuration,
+      rolledBack: false,
+    };
+  }
+
+  private updateSoftState(): void {
+    const { softState: last, context } = this;
+    const { rolledBack } = this.messageHandler;
+    const leader = this.election.leaderBallot?.replicaId ?? 0;
+    const leadingBallot = context.proposer?.leadership?.ballot ?? null;
+    const isEstablished = context.proposer?.leadership?.established ?? false;
+    const configuration = this.configurations.at(chosenThroughOf(context) + 1);
+    if (
+      leader !== last.leader ||
+      leadingBallot !== last.leadingBallot ||
+      isEstablished !== last.isEstablished ||
+      configuration !== last.configuration ||
+      rolledBack !== last.rolledBack
+    )
+      this.softState = { leader, leadingBallot, isEstablished, configuration, rolledBack };
   }
 
   /** True if our data directory was found to be rolled back to an older copy. The node then sends nothing. (S5) */
@@ -110,14 +150,15 @@ export class PaxosNode {
 
   /** Handles one input (see dispatchInput()). Its effects are collected for takeReady(). */
   step(input: PaxosInput): void {
-    if (this.rolledBack && input.type !== 'persisted') {
+    if (this.messageHandler.rolledBack && input.type !== 'persisted') {
       if (input.type === 'read') this.out.refusedReads.push(input.token);
       return;
     }
     // After each input, pump() lets the proposer make whatever progress has become possible.
     this.dispatchInput(input);
-    this.proposer?.pump();
+    this.context.proposer?.pump();
     this.deliverSelfMessages();
+    this.updateSoftState();
   }
 
   /**
@@ -132,7 +173,7 @@ export class PaxosNode {
       const senderWriteNumber = this.ownWriteNumber;
       for (const message of messages)
         this.messageHandler.onMessage(this.self, senderWriteNumber, message, this.ownWriteNumber);
-      this.proposer?.pump();
+      this.context.proposer?.pump();
     }
   }
 
@@ -141,10 +182,11 @@ export class PaxosNode {
    * and nowhere else.
    */
   propose(value: Value): Slot {
-    invariant(this.proposer !== null && this.canPropose, 'S3', 'proposed without leading');
-    const slot = this.proposer.propose(value);
-    this.proposer.pump();
+    const leadership = this.context.proposer?.leadership ?? null;
+    invariant(leadership !== null, 'S3', 'proposed without leading');
+    const slot = leadership.propose(value);
     this.deliverSelfMessages();
+    this.updateSoftState();
     return slot;
   }
 
@@ -190,7 +232,7 @@ export class PaxosNode {
   }
 
   get canPropose(): boolean {
-    return this.proposer?.leadership?.canPropose ?? false;
+    return this.context.proposer?.leadership?.canPropose ?? false;
   }
 
   /** True if no write is in flight, so a new proposal goes to disk immediately. */
@@ -199,37 +241,37 @@ export class PaxosNode {
   }
 
   get isLeading(): boolean {
-    return this.proposer?.state.phase === 'leading';
+    return this.context.proposer?.state.phase === 'leading';
   }
 
   /** The ballot at which this replica leads, or null if it does not lead. */
   get leadingBallot(): Ballot | null {
-    return this.proposer?.leadership?.ballot ?? null;
+    return this.context.proposer?.leadership?.ballot ?? null;
   }
 
   /** 0 when no live leader is known. */
   get leader(): ReplicaId {
-    return this.election.leader;
+    return this.election.leaderBallot?.replicaId ?? 0;
   }
 
   /** Does this replica lead, and know everything that was chosen under older ballots? */
   get isEstablished(): boolean {
-    return this.proposer?.leadership?.established ?? false;
+    return this.context.proposer?.leadership?.established ?? false;
   }
 
   /** The last slot in which this leader proposed; chosenThrough if nothing is in flight. */
   get proposedThrough(): Slot {
-    return Math.max(this.proposer?.leadership?.proposedThrough ?? 0, this.chosenThrough);
+    return Math.max(this.context.proposer?.leadership?.proposedThrough ?? 0, this.chosenThrough);
   }
 
   /** True if this leader does not expect to need the member's response to such a message, so that it may wait. */
   mayDelay(to: ReplicaId, type: Message['type']): boolean {
-    return this.proposer?.leadership?.mayDelay(to, type) ?? false;
+    return this.context.proposer?.leadership?.mayDelay(to, type) ?? false;
   }
 
   /** True if followers are waiting to be notified of slots that this leader knows to be chosen. */
   get hasPendingNotice(): boolean {
-    return this.proposer?.leadership?.hasPendingNotice ?? false;
+    return this.context.proposer?.leadership?.hasPendingNotice ?? false;
   }
 
   /**
@@ -237,7 +279,7 @@ export class PaxosNode {
    * proposes new requests above it.
    */
   get claimedThrough(): Slot {
-    return Math.max(this.proposer?.leadership?.claimedThrough ?? 0, this.chosenThrough);
+    return Math.max(this.context.proposer?.leadership?.claimedThrough ?? 0, this.chosenThrough);
   }
 
   /**
@@ -245,12 +287,12 @@ export class PaxosNode {
    * which leases expire, advances only when this number does.
    */
   get confirmedRound(): number {
-    return this.proposer?.leadership?.reads.confirmed ?? 0;
+    return this.context.proposer?.leadership?.reads.confirmed ?? 0;
   }
 
   /** The last heartbeat round that this leadership has begun. */
   get currentRound(): number {
-    return this.proposer?.leadership?.reads.round ?? 0;
+    return this.context.proposer?.leadership?.reads.round ?? 0;
   }
 
   /** Sets what this replica's heartbeats carry, so that replicas can detect divergence. */
@@ -279,7 +321,7 @@ export class PaxosNode {
   status(): NodeStatus {
     const latest = this.configurations.latest?.configuration;
     return {
-      phase: this.proposer?.state.phase ?? 'idle',
+      phase: this.context.proposer?.state.phase ?? 'idle',
       votes: this.messageHandler.mayVote(),
       isBootstrapped: this.configurations.isBootstrapped,
       leader: this.election.leader,
@@ -311,10 +353,15 @@ export class PaxosNode {
 
   /** Chaos testing: drops the role's in-memory state. The role receives nothing until restoreRole. */
   killRole(role: Role): void {
+    this.dropRole(role);
+    this.updateSoftState();
+  }
+
+  private dropRole(role: Role): void {
     if (role === 'acceptor') {
       this.context.acceptor = null;
       this.out.dropAcceptor();
-      if (this.proposer && !this.isLeading) this.proposer.abandon();
+      if (this.context.proposer && !this.isLeading) this.context.proposer.abandon();
       return;
     }
     if (role === 'learner') {
@@ -322,8 +369,8 @@ export class PaxosNode {
       // Forces a write of chosenThrough, so that the rebuilt learner finds it on disk.
       this.out.forceChosenThrough();
     }
-    this.proposer?.abandonAndBackOff();
-    if (role === 'proposer') this.proposer = null;
+    this.context.proposer?.abandonAndBackOff();
+    if (role === 'proposer') this.context.proposer = null;
   }
 
   /**
@@ -356,8 +403,9 @@ export class PaxosNode {
       // as from a peer.
       context.learner.recordPeerProgress(this.self.replicaId, context.acceptor?.chosenThrough ?? 0);
     } else {
-      this.proposer = new Proposer(context);
+      this.context.proposer = new Proposer(context);
     }
+    this.updateSoftState();
   }
 
   private buildAcceptor(recovered: RecoveredLog): Acceptor {
@@ -405,14 +453,14 @@ export class PaxosNode {
         return this.out.onPersisted();
       // A linearizable read (Raft: ReadIndex). `token` is the caller's id for the read.
       case 'read':
-        if (this.proposer) this.proposer.onRead(input.token);
+        if (this.context.proposer) this.context.proposer.onRead(input.token);
         else this.out.refusedReads.push(input.token);
         return;
       // No proposal is about to carry the new chosenThrough, so send it to the followers that are waiting for it.
       case 'tell-chosen':
-        return this.proposer?.leadership?.sendChosenNotice();
+        return this.context.proposer?.leadership?.sendChosenNotice();
       case 'send-heartbeat':
-        return this.proposer?.leadership?.beginRound();
+        return this.context.proposer?.leadership?.beginRound();
       // Write chosenThrough now, instead of with the next write that is needed anyway.
       case 'persist-chosen-through':
         return this.out.forceChosenThrough();
@@ -434,20 +482,20 @@ export class PaxosNode {
         return learner?.onUnsent(input.peer);
       case 'disconnected':
         learner?.onDisconnected(input.peer);
-        this.proposer?.leadership?.onDisconnected(input.peer);
+        this.context.proposer?.leadership?.onDisconnected(input.peer);
         return this.election.disconnected(input.peer);
       // Leadership transfer. If `to` is null, the most up-to-date voter takes over.
       case 'transfer':
-        return this.proposer?.transferTo(input.to);
+        return this.context.proposer?.transferTo(input.to);
       // Start phase 1 at once, without a pre-vote.
       case 'campaign':
-        return this.proposer?.startPrepare();
+        return this.context.proposer?.startPrepare();
     }
   }
 
   private onTick(): void {
     this.context.learner?.tick();
-    if (this.proposer) this.proposer.tick();
+    if (this.context.proposer) this.context.proposer.tick();
     else this.election.tick();
     this.pollWhileLeaderless();
   }

@@ -149,18 +149,16 @@ export class Outbox {
   takePersist(): Persist | null {
     if (!this.needsWrite) return null;
     const { truncatedThrough } = this;
-    const persist: Persist = {
-      entries:
-        truncatedThrough === null
-          ? this.entries
-          : this.entries.filter((entry) => entry.slot > truncatedThrough),
-      ...(this.promised && { promised: this.promised }),
-      ...(this.chosenThrough !== null && { chosenThrough: this.chosenThrough }),
-      ...(this.configurations && { configurations: this.configurations }),
-      ...(this.truncatedThrough !== null && { truncatedThrough: this.truncatedThrough }),
-      ...(this.gaps && { gaps: this.gaps }),
-      ...(this.installedThrough !== null && { installedThrough: this.installedThrough }),
-    };
+    const persist: { -readonly [Part in keyof Persist]: Persist[Part] } = { entries: this.entries };
+    if (this.promised !== null) persist.promised = this.promised;
+    if (this.chosenThrough !== null) persist.chosenThrough = this.chosenThrough;
+    if (this.configurations !== null) persist.configurations = this.configurations;
+    if (this.gaps !== null) persist.gaps = this.gaps;
+    if (this.installedThrough !== null) persist.installedThrough = this.installedThrough;
+    if (truncatedThrough !== null) {
+      persist.truncatedThrough = truncatedThrough;
+      persist.entries = this.entries.filter((entry) => entry.slot > truncatedThrough);
+    }
     this.clearPersist();
     this.ownVotesInFlight = this.ownVotes;
     this.ownVotes = [];
@@ -182,7 +180,7 @@ export class Outbox {
    *   and none is needed, everything is on disk already.
    */
   takeToSelf(isDiskIdle: boolean): readonly Message[] {
-    if (isDiskIdle && !this.needsWrite) {
+    if (this.ownVotes.length > 0 && isDiskIdle && !this.needsWrite) {
       this.toSelf.push(...this.ownVotes);
       this.ownVotes = [];
     }

@@ -17,7 +17,7 @@ import { Leadership } from './leadership.js';
 import type { ProbeAnswer, PromiseMessage } from './messages.js';
 import { RetransmitTimer } from './retransmit-timer.js';
 import { PromiseSet } from './safe-value.js';
-import type { Ballot, Identity, Incarnation, ReplicaId, Slot, Value } from './types.js';
+import type { Ballot, Identity, Incarnation, ReplicaId, Slot } from './types.js';
 
 export type ProposerState =
   | { readonly phase: 'idle' }
@@ -41,6 +41,8 @@ export type ProposerState =
 
 export class Proposer {
   state: ProposerState = { phase: 'idle' };
+  /** That of `state`, or null in any other phase. */
+  leadership: Leadership | null = null;
   private highestBallotSeen: Ballot = ZERO_BALLOT;
   private attempts = 0;
   /** The retransmit timer for the prepares of this attempt, whose promises may take a long time to arrive. */
@@ -48,10 +50,6 @@ export class Proposer {
 
   constructor(private readonly context: PaxosContext) {
     this.retransmitTimer = new RetransmitTimer(context.options.timing.heartbeatTicks);
-  }
-
-  get leadership(): Leadership | null {
-    return this.state.phase === 'leading' ? this.state.leadership : null;
   }
 
   /**
@@ -152,6 +150,7 @@ export class Proposer {
       promise,
       (slot) => state.phase === 'leading' && state.leadership.hasPromisesFor(slot),
     );
+    this.leadership?.onPromise();
     this.context.learner?.recordPeerProgress(from.replicaId, promise.chosenThrough);
     if (state.phase === 'preparing') {
       this.context.election.resetTimer();
@@ -172,11 +171,8 @@ export class Proposer {
   /** Makes whatever progress has become possible. Called after every input. */
   pump(): void {
     if (this.state.phase === 'preparing') this.leadIfPromised(this.state);
-    const leadership = this.leadership;
-    if (!leadership) return;
     // False means that another leader's value won a slot that we proposed in.
-    if (leadership.dropChosenInFlight()) this.context.out.confirmedReads.push(...leadership.pump());
-    else this.abandonAndBackOff();
+    if (this.leadership?.pump() === false) this.abandonAndBackOff();
   }
 
   /** Another replica uses or promised a higher ballot. Ours can get nothing more chosen. */
@@ -191,13 +187,6 @@ export class Proposer {
     const leadership = this.leadership;
     if (leadership) leadership.onRead(token);
     else this.context.out.refusedReads.push(token);
-  }
-
-  propose(value: Value): Slot {
-    const leadership = this.leadership;
-    if (!leadership)
-      throw new Error('cannot propose: this replica is not the leader; check canPropose first');
-    return leadership.propose(value);
   }
 
   /**
@@ -271,7 +260,8 @@ export class Proposer {
       learner.fetchMore();
       return;
     }
-    this.state = { phase: 'leading', leadership: new Leadership(this.context, state.ballot, state.promises) };
+    this.leadership = new Leadership(this.context, learner, state.ballot, state.promises);
+    this.state = { phase: 'leading', leadership: this.leadership };
   }
 
   private retransmitPrepare(state: Extract<ProposerState, { phase: 'preparing' }>): void {
@@ -323,6 +313,7 @@ export class Proposer {
 
   private endLeadership(): void {
     const leadership = this.leadership;
+    this.leadership = null;
     if (leadership) this.context.out.refusedReads.push(...leadership.reads.takeAll());
   }
 

@@ -45,6 +45,11 @@ export class ReadRounds {
   /** `roundsMax` is the number of rounds that reads may keep in flight. A read that finds that many waits for one. */
   constructor(private readonly roundsMax: () => number = () => 1) {}
 
+  /** True if no read waits, and all responses have been counted. */
+  get isIdle(): boolean {
+    return !this.hasNewResponse && this.waitingReads.length === 0 && this.heldTokens.length === 0;
+  }
+
   private get mayBeginRound(): boolean {
     return this.round - this.confirmed < this.roundsMax();
   }

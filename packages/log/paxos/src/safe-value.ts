@@ -8,7 +8,7 @@
  */
 import type { PromiseMessage } from './messages.js';
 import { RULES, type Rules } from './rules.js';
-import type { Identity, Incarnation, SlotEntry, ReplicaId, Slot } from './types.js';
+import type { Configuration, Identity, Incarnation, SlotEntry, ReplicaId, Slot } from './types.js';
 
 interface PromiseProgress {
   readonly incarnation: Incarnation;
@@ -26,6 +26,10 @@ interface PromiseProgress {
 export class PromiseSet {
   /** The highest chosenThrough reported. In slots through it, a proposer learns and never proposes. (S3) */
   chosenThrough: Slot = 0;
+  /** The highest slot in which any promise reports an entry, or 0 if none does. */
+  lastReported: Slot = 0;
+  /** The last configuration for which isQuorumOf() was true, until the next page. */
+  private promisedConfiguration: Configuration | null = null;
   private readonly progressByAcceptor = new Map<ReplicaId, PromiseProgress>();
   private readonly completePromises = new Map<ReplicaId, Incarnation>();
   /** For each slot, the reported entry that wins so far: one known to be chosen, or else the highest ballot. */
@@ -52,6 +56,7 @@ export class PromiseSet {
     page: PromiseMessage,
     hasPromisesFor: (slot: Slot) => boolean = () => false,
   ): Slot | null {
+    this.promisedConfiguration = null;
     let promise = this.progressByAcceptor.get(from.replicaId);
     // The replica has a new data directory, so its earlier pages no longer count.
     if (promise && promise.incarnation !== from.incarnation) promise = undefined;
@@ -76,6 +81,14 @@ export class PromiseSet {
     return this.completePromises;
   }
 
+  /** True if a phase-1 quorum of the configuration has promised. */
+  isQuorumOf(configuration: Configuration): boolean {
+    if (configuration === this.promisedConfiguration) return true;
+    if (!this.rules.holdsPromises(configuration, this.completePromises)) return false;
+    this.promisedConfiguration = configuration;
+    return true;
+  }
+
   isComplete(id: ReplicaId): boolean {
     return this.completePromises.has(id);
   }
@@ -84,13 +97,6 @@ export class PromiseSet {
   nextPageFrom(id: ReplicaId): Slot {
     const receivedThrough = this.progressByAcceptor.get(id)?.receivedThrough ?? this.fromSlot - 1;
     return receivedThrough === Number.POSITIVE_INFINITY ? this.fromSlot : receivedThrough + 1;
-  }
-
-  /** The highest slot in which any promise reports an entry, or 0 if none does. */
-  get lastReported(): Slot {
-    let last = 0;
-    for (const slot of this.winningEntries.keys()) last = Math.max(last, slot);
-    return last;
   }
 
   /**
@@ -107,11 +113,13 @@ export class PromiseSet {
 
   /** Drops the reports of slots that were proposed in or are known to be chosen. */
   forgetThrough(slot: Slot): void {
+    if (slot >= this.lastReported) this.lastReported = 0;
     for (const reportedSlot of this.winningEntries.keys())
       if (reportedSlot <= slot) this.winningEntries.delete(reportedSlot);
   }
 
   private recordReportedEntry(entry: SlotEntry): void {
+    this.lastReported = Math.max(this.lastReported, entry.slot);
     const winner = this.winningEntries.get(entry.slot);
     if (!winner || this.rules.outweighs(entry, winner)) this.winningEntries.set(entry.slot, entry);
   }

@@ -43,6 +43,7 @@ import {
   DialDeadline,
   dialWebSocket,
   FrameCoalescer,
+  sendAsClient,
   setTimeout,
 } from '@kvd/socket';
 import {
@@ -77,6 +78,7 @@ type LinkState =
   | {
       readonly phase: 'up';
       readonly ws: WebSocket;
+      readonly socket: Duplex;
       readonly peer: PeerHandshake;
       /** The timer that resets the backoff once the link has stayed up for `stableMs`. */
       readonly stable: NodeJS.Timeout;
@@ -152,9 +154,9 @@ export class PeerLink {
 
   /**
    * Returns false if the message was dropped, which means that it was definitely not sent. It may wait for `delayMs`,
-   * to share a frame with later messages.
+   * to share a frame with later messages. With `willFlush`, the caller goes on to call flush().
    */
-  send(bytes: Uint8Array, delayMs = 0): boolean {
+  send(bytes: Uint8Array, delayMs = 0, willFlush = false): boolean {
     if (this.state.phase !== 'up') {
       this.counts.droppedDown += 1;
       return false;
@@ -168,7 +170,7 @@ export class PeerLink {
       // The coalescer would keep the bytes without retaining them.
       this.coalescer.flush();
       this.sendFrame(bytes);
-    } else this.coalescer.push(bytes, delayMs);
+    } else this.coalescer.push(bytes, delayMs, willFlush);
     return true;
   }
 
@@ -286,7 +288,7 @@ export class PeerLink {
     });
     ws.on('message', (data) => {
       liveness?.onActivity();
-      this.onMessage(ws, socket, asBytes(data), supportedVersion);
+      if (socket !== null) this.onMessage(ws, socket, asBytes(data), supportedVersion);
     });
     ws.on('pong', (data) => {
       // The pong echoes the byte count from sendFrame(). Liveness pings have no data, which parses as 0.
@@ -328,7 +330,7 @@ export class PeerLink {
   }
 
   /** The peer's hello comes first, and after that only urgent messages. */
-  private onMessage(ws: WebSocket, socket: Duplex | null, bytes: Uint8Array, supportedVersion: number): void {
+  private onMessage(ws: WebSocket, socket: Duplex, bytes: Uint8Array, supportedVersion: number): void {
     const state = this.state;
     if (!this.isCurrent(ws)) return;
     let peer: PeerHandshake;
@@ -348,7 +350,7 @@ export class PeerLink {
     const refusal =
       checkPeerHello(this.host.hello(), peer, this.peerId) ?? checkCertificate(tls, socket, peer);
     if (refusal === null) {
-      this.onHandshakeAccepted(ws, peer);
+      this.onHandshakeAccepted(ws, socket, peer);
       return;
     }
     if (refusal.code === CLOSE.unauthenticated) this.fallBackToPlaintext(ws, tls);
@@ -360,12 +362,12 @@ export class PeerLink {
   }
 
   /** Brings the link up. */
-  private onHandshakeAccepted(ws: WebSocket, peer: PeerHandshake): void {
+  private onHandshakeAccepted(ws: WebSocket, socket: Duplex, peer: PeerHandshake): void {
     this.clearTimer(this.state);
     // The failure count is reset only after the link has stayed up for a while, so that the backoff also grows for a
     // peer that closes every connection immediately.
     const stable = setTimeout(() => (this.failures = 0), this.host.limits.stableMs);
-    this.state = { phase: 'up', ws, peer, stable };
+    this.state = { phase: 'up', ws, socket, peer, stable };
     this.isReplaced = false;
     this.problem = NOT_CONNECTED;
     this.hasProblem = false;
@@ -455,9 +457,11 @@ export class PeerLink {
     if (this.state.phase !== 'up' || this.state.ws.readyState !== WebSocket.OPEN) return;
     this.counts.framesSent += 1;
     this.counts.bytesSent += frame.length;
-    retain(frame);
-    // After an error, the operating system may still be reading the bytes, so their memory is not reused.
-    this.state.ws.send(frame, isPooled(frame) ? (error) => void (error ?? release(frame)) : undefined);
+    if (isPooled(frame)) {
+      retain(frame);
+      // After an error, the operating system may still be reading the bytes, so their memory is not reused.
+      this.state.ws.send(frame, (error) => void (error ?? release(frame)));
+    } else sendAsClient(this.state.ws, this.state.socket, frame);
     const { flow } = this;
     flow.sent += frame.length;
     if (flow.sent - flow.pinged < BACKLOG_BYTES) return;

@@ -145,8 +145,8 @@ export class PeerMesh implements Transport {
     );
   }
 
-  send(to: ReplicaId, bytes: Uint8Array): boolean {
-    return this.links.get(to)?.send(bytes) ?? false;
+  send(to: ReplicaId, bytes: Uint8Array, willFlush = false): boolean {
+    return this.links.get(to)?.send(bytes, 0, willFlush) ?? false;
   }
 
   sendDelayed(to: ReplicaId, bytes: Uint8Array): boolean {
@@ -381,8 +381,8 @@ export class PeerMesh implements Transport {
   }
 
   private countsOf(id: ReplicaId): PeerCounts {
-    const counts = this.counts.get(id) ?? { ...ZERO_PEER_COUNTS };
-    this.counts.set(id, counts);
+    let counts = this.counts.get(id);
+    if (counts === undefined) this.counts.set(id, (counts = { ...ZERO_PEER_COUNTS }));
     return counts;
   }
 

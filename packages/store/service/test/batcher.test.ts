@@ -36,7 +36,7 @@ class Leader {
     const batch = this.batcher.takeBatch(this.ballot, 0, 0);
     if (batch === null) throw new Error('nothing waits');
     const slot = this.nextSlot++;
-    this.givenBack.push(...this.batcher.onProposed(slot, this.ballot, batch.requests));
+    this.givenBack.push(...this.batcher.onProposed(slot, this.ballot, batch));
     return { slot, value: batch.value };
   }
 

@@ -132,9 +132,9 @@ test('a token may fill all slots while it is alone, and gets only its fair share
   };
   let slot = 0;
   const propose = (): TokenId[] => {
-    const { requests = [] } = batcher.takeBatch(ballot, 0, 0) ?? {};
-    batcher.onProposed(++slot, ballot, requests);
-    return requests.map(tokenOf);
+    const batch = batcher.takeBatch(ballot, 0, 0);
+    if (batch !== null) batcher.onProposed(++slot, ballot, batch);
+    return batch?.requests.map(tokenOf) ?? [];
   };
   const pass = (ms: number): void => {
     for (let i = 0; i < ms / 20; i += 1) shares.tick();
@@ -187,7 +187,7 @@ test("a transaction's cost depends on its operations, and a token that floods wi
   const slotOf = (ms: number): TokenId[] => {
     const batch = batcher.takeBatch(ballot, 0, 0);
     if (batch === null) return [];
-    batcher.onProposed(1, ballot, batch.requests);
+    batcher.onProposed(1, ballot, batch);
     clock.ms += ms;
     batcher.onApplied({ slot: 1, value: batch.value }, Array(batch.requests.length).fill({ type: 'done' }));
     return batch.requests.map(tokenOf);
@@ -211,7 +211,7 @@ test("only a fair share of one token's many reads is served per turn, and anothe
   const { shares } = inCompany();
   const queue = new ReadRoundQueue();
   for (const token of [...Array<TokenId>(1_500).fill(SMALL), ADMIN]) queue.add(pendingOf(token, SCAN));
-  queue.onConfirmed([{ token: queue.takeReadToken(1) ?? 0, slot: 1 }]);
+  queue.onConfirmed([{ token: queue.takeReadToken(1), slot: 1 }]);
   const served: TokenId[] = [];
   const serve = (pending: PendingRequest): void => {
     const token = tokenOf(pending);

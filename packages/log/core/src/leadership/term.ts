@@ -14,7 +14,7 @@ export class Term {
     private readonly state: Pick<StateMachine, 'appliedThrough'>,
   ) {}
 
-  /** Called after each input. A leader stops being established for a moment at a change of members, but keeps its term. */
+  /** Called when the core's soft state has changed. A leader stops being established for a moment at a change of members, but keeps its term. */
   update(): void {
     const { leadingBallot, isEstablished, claimedThrough } = this.node;
     if (leadingBallot !== null && isEstablished && leadingBallot.counter !== this.established?.counter)

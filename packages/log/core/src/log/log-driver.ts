@@ -74,9 +74,10 @@ export class LogDriver {
       this.failureMessage = '';
       this.writeNumber = writeNumber;
       this.chosenThrough = Math.max(this.chosenThrough, persist.chosenThrough ?? 0);
-      this.truncatedThrough = Math.max(this.truncatedThrough, truncationOf(persist));
+      const truncatedThrough = truncationOf(persist);
+      this.truncatedThrough = Math.max(this.truncatedThrough, truncatedThrough);
       this.deletedThrough = Math.max(this.deletedThrough, persist.truncatedThrough ?? 0);
-      if (truncationOf(persist) > 0)
+      if (truncatedThrough > 0)
         this.gaps = [...this.gaps, ...(persist.gaps ?? [])].filter(
           ({ lastSlot }) => lastSlot > this.deletedThrough,
         );

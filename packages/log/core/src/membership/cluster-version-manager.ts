@@ -35,13 +35,13 @@ export class ClusterVersionManager {
    * slots.
    */
   get current(): number {
-    const { configurations, chosenThrough } = this.node();
-    return configurations.isBootstrapped ? clusterVersionOf(configurations.at(chosenThrough + 1)) : 0;
+    return clusterVersionOf(this.node().softState.configuration);
   }
 
   /** True if this replica knows its cluster to be below the minimum version, as after an upgrade from an old release. */
   get isBelowMinimum(): boolean {
-    return this.node().configurations.isBootstrapped && isBelowMinimum(this.current);
+    const { configuration } = this.node().softState;
+    return configuration !== null && isBelowMinimum(clusterVersionOf(configuration));
   }
 
   /** Why requests wait while `isBelowMinimum`. A leader of the previous release does not raise a version that is held. */

@@ -7,7 +7,7 @@
  * While values are in flight on a slow network link, heartbeats overtake them. Otherwise the followers would not hear
  * from the leader for seconds, and elections would slow the link down even more.
  */
-import type { Envelope, Message, ReplicaId } from '@kvd/paxos';
+import type { Envelope, Heartbeat, Message, PaxosNode, ReplicaId } from '@kvd/paxos';
 import { isPooled, release } from '@kvd/protocol';
 import type { LogBuffers } from '../log-buffers.js';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
@@ -29,18 +29,26 @@ export class PeerTraffic {
     private readonly buffers: LogBuffers,
     /** Returns this replica's progress, to include in a response to a peer. */
     private readonly progress: () => Pick<MessageOf<'forward-answer'>, 'ballot' | 'appliedThrough'>,
-    private readonly mayDelay: (peer: ReplicaId, type: Message['type']) => boolean,
+    private readonly node: Pick<PaxosNode, 'mayDelay'>,
   ) {}
 
-  /** @param onUnsent called when a message of this type was definitely not sent */
-  transmit(envelopes: readonly Envelope[], onUnsent?: (to: ReplicaId, type: Message['type']) => void): void {
+  /**
+   * @param willFlush true if the caller then flushes the transport
+   * @param onUnsent called when a message of this type was definitely not sent
+   */
+  transmit(
+    envelopes: readonly Envelope[],
+    willFlush = false,
+    onUnsent?: (to: ReplicaId, type: Message['type']) => void,
+  ): void {
     for (const { to, message } of envelopes) {
       let bytes: Uint8Array | null = null;
       for (const id of to) {
         bytes ??= this.encode(message);
-        this.sendPriorityHeartbeat(id, message);
-        const mayDelay = this.mayDelay(id, message.type);
-        const wasSent = mayDelay ? this.transport.sendDelayed(id, bytes) : this.transport.send(id, bytes);
+        if (message.type === 'heartbeat') this.sendPriorityHeartbeat(id, message);
+        const wasSent = this.node.mayDelay(id, message.type)
+          ? this.transport.sendDelayed(id, bytes)
+          : this.transport.send(id, bytes, willFlush);
         if (!wasSent) onUnsent?.(id, message.type);
       }
       if (bytes !== null) release(bytes);
@@ -63,14 +71,14 @@ export class PeerTraffic {
    * Why: a follower would fetch values that are about to arrive. And votes sent earlier would seem to come from an
    *   older disk than ours, and would not count. (S5)
    */
-  private sendPriorityHeartbeat(to: ReplicaId, message: PeerMessage): void {
-    if (message.type !== 'heartbeat' || !this.transport.isBacklogged(to)) return;
+  private sendPriorityHeartbeat(to: ReplicaId, message: Heartbeat): void {
+    if (!this.transport.isBacklogged(to)) return;
     this.transport.sendPriority(to, this.codec.encode(NO_WRITE_NUMBER, { ...message, chosenThrough: 0 }));
   }
 
   /** Returns false if the message was definitely not sent. */
   send(to: ReplicaId, message: PeerMessage): boolean {
-    this.sendPriorityHeartbeat(to, message);
+    if (message.type === 'heartbeat') this.sendPriorityHeartbeat(to, message);
     const bytes = this.encode(message);
     const wasSent = this.transport.send(to, bytes);
     release(bytes);

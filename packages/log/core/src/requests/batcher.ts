@@ -14,12 +14,18 @@ import type { WriteQueue, WriteScheduler } from './scheduler.js';
 
 interface ProposedBatch {
   readonly ballot: LeaderBallot;
+  readonly value: Value;
   /** The requests in the order of the commands; null for a request that was handed back to be retried. */
   readonly requests: (PendingRequest | null)[];
   /** True if the value was proposed during the current leadership, so it will be chosen soon. */
   isInFlight: boolean;
   /** When the batch was proposed, by the scheduler's clock. */
   readonly atMs: number;
+}
+
+interface NewBatch {
+  readonly value: Value;
+  readonly requests: PendingRequest[];
 }
 
 export interface BatcherLimits {
@@ -36,6 +42,7 @@ class ArrivalQueue extends Fifo<PendingRequest> implements WriteQueue {
 }
 
 export class Batcher {
+  queuedCommands = 0;
   private readonly queue: WriteQueue;
   private queuedBytes = 0;
   private readonly proposedBySlot = new Map<Slot, ProposedBatch>();
@@ -52,13 +59,9 @@ export class Batcher {
     this.queue = scheduler ?? new ArrivalQueue();
   }
 
-  get queuedCommands(): number {
-    return this.queue.length;
-  }
-
   /** True if a command is queued that the scheduler does not hold back. */
   get hasNext(): boolean {
-    return this.queue.length > 0 && this.queue.peek() !== undefined;
+    return this.queuedCommands > 0 && this.queue.peek() !== undefined;
   }
 
   canEnqueue(pending: PendingRequest): boolean {
@@ -82,6 +85,7 @@ export class Batcher {
   add(pending: PendingRequest, command: Uint8Array): void {
     pending.loggedCommand = command;
     this.queue.push(pending);
+    this.queuedCommands += 1;
     this.queuedBytes += command.length;
   }
 
@@ -90,21 +94,18 @@ export class Batcher {
    * `stateClusterMs` is the state machine's cluster time, from which the batch's timestamp is
    * derived.
    */
-  takeBatch(
-    ballot: LeaderBallot,
-    stateClusterMs: number,
-    wallMs: number,
-  ): { readonly value: Value; readonly requests: PendingRequest[] } | null {
+  takeBatch(ballot: LeaderBallot, stateClusterMs: number, wallMs: number): NewBatch | null {
     const requests: PendingRequest[] = [];
     const commands: Uint8Array[] = [];
     let bytes = 0;
-    while (requests.length < this.limits.batchCommands) {
+    while (this.queuedCommands > 0 && requests.length < this.limits.batchCommands) {
       const pending = this.queue.peek();
       if (pending === undefined) break;
       // Only a peek so far: a command that does not fit stays queued for the next batch.
       const command = commandOf(pending);
       if (commands.length > 0 && bytes + command.length > this.limits.batchBytes) break;
       this.queue.shift();
+      this.queuedCommands -= 1;
       this.queuedBytes -= command.length;
       if (pending.answered) continue;
       this.scheduler?.onProposed(pending, command);
@@ -122,13 +123,14 @@ export class Batcher {
    * Records a proposed batch. Returns the requests that we proposed in this slot under an earlier ballot. They can no
    * longer be chosen there.
    */
-  onProposed(slot: Slot, ballot: LeaderBallot, requests: PendingRequest[]): readonly PendingRequest[] {
+  onProposed(slot: Slot, ballot: LeaderBallot, { value, requests }: NewBatch): readonly PendingRequest[] {
     const earlier = this.proposedBySlot.get(slot);
     if (earlier) this.endInFlight(earlier);
     for (const pending of requests) pending.mayHaveEffect = true;
     this.inFlightCommands += requests.length;
     this.proposedBySlot.set(slot, {
       ballot,
+      value,
       requests,
       isInFlight: true,
       atMs: this.scheduler?.exactMs() ?? 0,
@@ -145,7 +147,7 @@ export class Batcher {
     if (!proposed) return [];
     this.proposedBySlot.delete(entry.slot);
     // There are no results if the state machine ignored the batch, because it had applied one of a higher ballot.
-    const wasApplied = results.length > 0 && isProposedAt(proposed.ballot, entry.value);
+    const wasApplied = results.length > 0 && isProposed(proposed, entry.value);
     this.endInFlight(proposed, wasApplied);
     if (!wasApplied) return requestsStillWaiting(proposed);
     for (const [i, pending] of proposed.requests.entries()) {
@@ -186,6 +188,7 @@ export class Batcher {
       }
     }
     for (const pending of this.queue.takeAll()) {
+      this.queuedCommands -= 1;
       this.queuedBytes -= commandOf(pending).length;
       retryable.push(pending);
     }
@@ -207,11 +210,12 @@ function requestsStillWaiting({ requests }: ProposedBatch): PendingRequest[] {
 }
 
 /**
- * True if the chosen value is the batch proposed at this ballot. Comparing ballots is enough, because a slot has at
+ * True if the chosen value is the proposed batch. If it came from a peer, comparing ballots is enough, because a slot has at
  * most one value for each ballot (safety rule S4 of PROTOCOL.md).
  */
-function isProposedAt(ballot: LeaderBallot, value: Value): boolean {
-  return value.type === 'batch' && compareLeaders(peekBatchBallot(value.bytes), ballot) === 0;
+function isProposed(proposed: ProposedBatch, chosen: Value): boolean {
+  if (chosen === proposed.value) return true;
+  return chosen.type === 'batch' && compareLeaders(peekBatchBallot(chosen.bytes), proposed.ballot) === 0;
 }
 
 function commandOf(pending: PendingRequest): Uint8Array {

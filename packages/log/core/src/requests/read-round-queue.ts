@@ -28,7 +28,7 @@ interface ConfirmedGroup extends ReadGroup {
 export class ReadRoundQueue {
   // A request moves through these three in order: it waits to be submitted to the Paxos core, then for its read round
   // to be confirmed, and then for the state to reach its read index.
-  private unsubmitted: PendingRequest[] = [];
+  unsubmitted: PendingRequest[] = [];
   private readonly byReadToken = new Map<number, ReadGroup>();
   private confirmed: ConfirmedGroup[] = [];
   private nextReadToken = 1;
@@ -37,13 +37,8 @@ export class ReadRoundQueue {
     this.unsubmitted.push(pending);
   }
 
-  get hasUnsubmitted(): boolean {
-    return this.unsubmitted.length > 0;
-  }
-
-  /** Assigns one read token to the waiting requests and returns it, or returns null if none are waiting. */
-  takeReadToken(claimedThrough: Slot): number | null {
-    if (this.unsubmitted.length === 0) return null;
+  /** Assigns one read token to the requests in `unsubmitted`, and returns it. */
+  takeReadToken(claimedThrough: Slot): number {
     const readToken = this.nextReadToken++;
     recordReadPhase(this.unsubmitted, 'asked');
     this.byReadToken.set(readToken, { requests: this.unsubmitted, claimedThrough });

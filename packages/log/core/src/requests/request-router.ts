@@ -48,6 +48,8 @@ export class RequestRouter {
   /** Requests that wait for a leader. */
   private awaitingLeader: PendingRequest[] = [];
   private isPumpScheduled = false;
+  /** True if the service had no time for a batch when submit() last asked. */
+  private awaitsClock = false;
   private readonly node: PaxosNode;
   private readonly state: StateMachine;
   readonly tickMs: number;
@@ -155,24 +157,24 @@ export class RequestRouter {
     const forwards = this.deps.service.scheduler?.forwards;
     for (let next = forwards?.takeNext(); next; next = forwards?.takeNext()) this.route(next);
     // The token identifies a group of reads to the core.
-    const token = this.readRoundQueue.takeReadToken(this.node.claimedThrough);
-    if (token !== null) this.node.step({ type: 'read', token });
-    this.proposeBatches();
+    if (this.readRoundQueue.unsubmitted.length > 0)
+      this.node.step({ type: 'read', token: this.readRoundQueue.takeReadToken(this.node.claimedThrough) });
+    this.awaitsClock = false;
+    if (this.batcher.queuedCommands > 0) this.proposeBatches();
   }
 
   /** Would submit() give the core anything? */
   get hasWork(): boolean {
-    return (
-      this.readRoundQueue.hasUnsubmitted || (this.wantsToPropose && this.deps.service.batchTimeMs() !== null)
-    );
+    if (this.readRoundQueue.unsubmitted.length > 0) return true;
+    return this.batcher.queuedCommands > 0 && !this.awaitsClock && this.wantsToPropose;
   }
 
   private get wantsToPropose(): boolean {
     const { batcher, node } = this;
-    if (!batcher.hasNext || !node.canPropose || this.deps.membership.wantsProposalPause) return false;
     // Waiting for a distant quorum to choose the previous slot would cost a command more than a slot of its own.
-    const isWorthASlot = batcher.isWorthASlot || this.deps.sites.isQuorumDistant;
-    return (node.isDiskIdle && isWorthASlot) || batcher.isFull;
+    const isDue =
+      (node.isDiskIdle && (batcher.isWorthASlot || this.deps.sites.isQuorumDistant)) || batcher.isFull;
+    return isDue && batcher.hasNext && node.canPropose && !this.deps.membership.wantsProposalPause;
   }
 
   /** Commands that accumulated while the disk was busy go into one slot. A full batch does not wait for the disk. */
@@ -180,6 +182,7 @@ export class RequestRouter {
     const { clock, steps, service, buffers } = this.deps;
     while (this.wantsToPropose) {
       const wallMs = service.batchTimeMs();
+      this.awaitsClock = wallMs === null;
       if (wallMs === null) return;
       const ballot = this.node.leadingBallot as Ballot;
       const { clusterMs } = this.state;
@@ -189,13 +192,13 @@ export class RequestRouter {
       const slot = this.node.propose(batch.value);
       buffers.hold(slot, batch.value);
       steps.onBatch(slot, batch.requests);
-      const earlier = this.batcher.onProposed(slot, ballot, batch.requests);
+      const earlier = this.batcher.onProposed(slot, ballot, batch);
       this.retryAll(earlier, 'another value was proposed in its slot');
       if (!this.batcher.isFull) return;
     }
   }
 
-  onReady({ confirmedReads, refusedReads }: Ready): void {
+  onReads({ confirmedReads, refusedReads }: Ready): void {
     this.readRoundQueue.onConfirmed(confirmedReads);
     this.retryAll(this.readRoundQueue.takeRefused(refusedReads), 'no longer the leader');
   }

@@ -65,7 +65,7 @@ export class Applier {
   private isStateWriteInFlight = false;
   /** The ticks for which there have been changes that are in no snapshot. */
   private dirtyTicks = 0;
-  /** The slot at which apply last threw, or 0 if it never did. */
+  /** The slot at which apply last threw, or 0 if it never did. It is retried only when everything before it is on disk. */
   private failedSlot: Slot = 0;
 
   constructor(
@@ -98,21 +98,24 @@ export class Applier {
   /** Applies as many slots as possible without waiting, up to `chosenThrough`, the Paxos core's commit index. */
   pump(chosenThrough: Slot): void {
     let changedRecords = 0;
-    while (!this.isWaiting && !this.paused && this.state.appliedThrough < chosenThrough) {
+    while (!this.isWaiting && !this.paused) {
+      const slot = this.state.appliedThrough + 1;
+      if (slot > chosenThrough) return;
       if (changedRecords >= this.recordsPerTurn) {
         this.pumpInNextTurn(chosenThrough);
         return;
       }
-      if (this.needsSnapshotBeforeRetry) {
+      // A failure reloads the state from disk, so a retry would otherwise undo the latest changes for a moment.
+      if (slot === this.failedSlot && this.state.durableThrough < slot - 1) {
         this.takeSnapshot();
         return;
       }
       if (this.state.needsPeerSnapshot === true) return this.handler.onStateBehindLog();
-      if (this.state.persistsOnApply === true && this.state.appliedThrough >= this.driver.chosenThrough)
+      if (this.state.persistsOnApply === true && slot > this.driver.chosenThrough)
         return this.handler.persistChosenThrough();
-      const entry = this.takeNext(this.state.appliedThrough + 1);
+      const entry = this.takeNext(slot);
       if (!entry) {
-        this.replay(this.state.appliedThrough + 1, chosenThrough);
+        this.replay(slot, chosenThrough);
         return;
       }
       if (!this.prepare(entry, chosenThrough)) return;
@@ -164,7 +167,7 @@ export class Applier {
 
   /** Called when the log's chosenThrough has advanced. */
   onChosenThroughWritten(): void {
-    this.persistPendingSnapshot();
+    if (this.pendingSnapshot !== null) this.persistPendingSnapshot();
   }
 
   /**
@@ -212,27 +215,32 @@ export class Applier {
     const { generation } = this;
     // Set before the call, because it may complete synchronously.
     this.isWaiting = true;
-    const isLoaded = this.catchFailure(() =>
-      this.state.prepare?.(entry.value, (error) => {
+    try {
+      const isLoaded = this.state.prepare(entry.value, (error) => {
         if (generation !== this.generation) return;
         this.isWaiting = false;
-        if (error) {
-          this.fail(error);
-          return;
-        }
+        if (error) return this.fail(error);
         this.apply(entry);
         this.pump(chosenThrough);
         this.handler.onAppliedAsync();
-      }),
-    );
-    if (isLoaded === true) this.isWaiting = false;
-    return isLoaded === true;
+      });
+      if (isLoaded) this.isWaiting = false;
+      return isLoaded;
+    } catch (error) {
+      this.fail(error as Error);
+      return false;
+    }
   }
 
   /** Returns an estimate of the number of records that the slot changed. An unfinished slot uses up the turn. */
   private apply(entry: ChosenEntry): number {
     const dirtyRecordsBefore = this.state.dirtyRecords ?? 0;
-    const results = this.catchFailure(() => this.state.apply(entry.slot, entry.value));
+    let results: readonly unknown[] | null = null;
+    try {
+      results = this.state.apply(entry.slot, entry.value);
+    } catch (error) {
+      this.fail(error as Error);
+    }
     if (this.paused) return 0;
     if (results === null) {
       this.queue.unshift(entry);
@@ -243,15 +251,6 @@ export class Applier {
     this.handler.onApplied(entry, results);
     this.takeSnapshotIfDue();
     return changedRecords;
-  }
-
-  /**
-   * A slot at which apply threw is retried only when everything before it is on disk. Each failure reloads the state
-   * from disk, and would otherwise temporarily undo the latest changes.
-   */
-  private get needsSnapshotBeforeRetry(): boolean {
-    const { appliedThrough, durableThrough } = this.state;
-    return appliedThrough + 1 === this.failedSlot && durableThrough < appliedThrough;
   }
 
   /** Refills the queue with a page of entries from the log, starting at `fromSlot`, and continues applying. */
@@ -309,16 +308,6 @@ export class Applier {
       if (error) this.fail(error);
       else this.takeSnapshotIfDue();
     });
-  }
-
-  /** Runs `action`. If it throws, reports a failure of the state and returns null. */
-  private catchFailure<T>(action: () => T): T | null {
-    try {
-      return action();
-    } catch (error) {
-      this.fail(error as Error);
-      return null;
-    }
   }
 
   private fail(error: Error): void {

@@ -60,15 +60,17 @@ export class DigestPoller {
     if (poll.announcedTicks === this.deps.pollTicks && !this.deps.trust.areDigestsConfirmed) this.count(poll);
   }
 
-  /** Called in each pass of the main loop. */
+  /** Called by the main loop after it has resumed the service. */
   pump(): void {
     const { node } = this.deps;
-    if (this.poll !== null && this.poll.leadership !== node.leadingBallot?.counter) {
+    const { leadingBallot, isEstablished } = node.softState;
+    if (this.poll !== null && this.poll.leadership !== leadingBallot?.counter) {
       this.cancel();
       this.peerChosenThrough = 0;
     }
-    while (node.proposedThrough < this.peerChosenThrough && node.canPropose) node.propose({ type: 'noop' });
-    if (node.isEstablished && this.isPollDue) this.beginPoll();
+    while (this.peerChosenThrough > 0 && node.proposedThrough < this.peerChosenThrough && node.canPropose)
+      node.propose({ type: 'noop' });
+    if (isEstablished && this.isPollDue) this.beginPoll();
   }
 
   cancel(): void {
@@ -91,7 +93,7 @@ export class DigestPoller {
    */
   screen(message: Message): Message | null {
     const { node } = this.deps;
-    if (this.poll === null || !node.isEstablished) return message;
+    if (this.poll === null || !node.softState.isEstablished) return message;
     if (message.type === 'chosen' || message.type === 'cut') return null;
     const isResponse = message.type === 'heartbeat-answer' || message.type === 'eager-answer';
     if (!isResponse || message.chosenThrough <= node.chosenThrough) return message;

@@ -163,7 +163,7 @@ export class SnapshotTransfers {
 
   /** Requests a snapshot from a peer, unless one is already being received or the state cannot take one. */
   request(preferred: ReplicaId | null): void {
-    if (!this.handler.mayReceive() || preferred === null || this.receiver.active) return;
+    if (preferred === null || !this.handler.mayReceive() || this.receiver.active) return;
     if (this.deps.service.mayFetchSnapshot?.() === false) return;
     // `preferred` may have no state to offer, because it is a witness or needs repair itself. If it has just
     // refused, ask another peer, but only once: that peer's state may be too old, while `preferred` has recovered.

@@ -17,9 +17,9 @@ export class TrustKeeper extends TrustView {
 
   /** @throws if the event has a prerequisite, and the disk fails. Nothing has changed then. */
   dispatch(event: TrustEvent): void {
-    const { prerequisite, next, effects } = transition(this.value, event);
+    const { prerequisite, next, effects } = transition(this.current, event);
     if (prerequisite !== undefined) this.deps.ports.stateFlags?.set(prerequisite.flag, prerequisite.value);
-    this.value = next;
+    this.current = next;
     for (const effect of effects) this.perform(effect);
   }
 

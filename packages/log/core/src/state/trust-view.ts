@@ -7,13 +7,9 @@ import { type Contest, type StateRepair, type StateTrust, STUCK_ATTEMPTS } from 
 
 export class TrustView implements LogTrust {
   constructor(
-    protected value: StateTrust,
+    public current: StateTrust,
     private readonly state: { readonly appliedThrough: Slot },
   ) {}
-
-  get current(): StateTrust {
-    return this.value;
-  }
 
   // What a service reads. LogTrust describes these.
 
@@ -23,7 +19,7 @@ export class TrustView implements LogTrust {
   }
 
   get isConfirmed(): boolean {
-    return this.areDigestsConfirmed && this.value.contestedIndex === null;
+    return this.areDigestsConfirmed && this.current.contestedIndex === null;
   }
 
   get mayServe(): boolean {
@@ -31,7 +27,7 @@ export class TrustView implements LogTrust {
   }
 
   get isDisputed(): boolean {
-    return this.hasDiverged || this.contest !== null || this.value.contestedIndex !== null;
+    return this.hasDiverged || this.contest !== null || this.current.contestedIndex !== null;
   }
 
   get isLogConfirmed(): boolean {
@@ -43,22 +39,22 @@ export class TrustView implements LogTrust {
   }
 
   get isCopy(): boolean {
-    return this.value.isCopy;
+    return this.current.isCopy;
   }
 
   get agreedIndex(): number {
-    return this.value.agreedIndex;
+    return this.current.agreedIndex;
   }
 
   // Health
 
   get isTrusted(): boolean {
-    return this.value.health.type === 'trusted';
+    return this.current.health.type === 'trusted';
   }
 
   /** Why the state is not trusted, or '' if it is. */
   get distrustReason(): string {
-    const { health } = this.value;
+    const { health } = this.current;
     return health.type === 'trusted' ? '' : health.reason;
   }
 
@@ -72,25 +68,25 @@ export class TrustView implements LogTrust {
 
   /** The latest failure at a slot that has thrown repeatedly and is still not applied, or null if there is none. */
   get stuckOn(): ApplyError | null {
-    const { applyFailure } = this.value;
+    const { applyFailure } = this.current;
     if (applyFailure === null || applyFailure.attempts < STUCK_ATTEMPTS) return null;
     return this.state.appliedThrough < applyFailure.error.failure.slot ? applyFailure.error : null;
   }
 
   /** What is to be done next; null while the state is trusted. */
   get repair(): StateRepair | null {
-    const { health } = this.value;
+    const { health } = this.current;
     return health.type === 'trusted' ? null : health.repair;
   }
 
   /** True while the state is being read from disk, or chaos testing has dropped it. */
   get isOffline(): boolean {
-    return this.value.isLearnerDown || this.repair?.type === 'reloading';
+    return this.current.isLearnerDown || this.repair?.type === 'reloading';
   }
 
   /** The divergence that a peer's snapshot has yet to repair, or null if there is none. */
   get divergence(): Divergence | null {
-    const { health } = this.value;
+    const { health } = this.current;
     return health.type === 'trusted' ? null : health.divergence;
   }
 
@@ -100,24 +96,24 @@ export class TrustView implements LogTrust {
   }
 
   private get hasDiverged(): boolean {
-    return this.divergence !== null || this.value.logDivergedThrough !== null;
+    return this.divergence !== null || this.current.logDivergedThrough !== null;
   }
 
   // Comparisons
 
   /** Unlike `isConfirmed`, this leaves out what the service itself compares. */
   get areDigestsConfirmed(): boolean {
-    return this.value.confirmation.type === 'confirmed';
+    return this.current.confirmation.type === 'confirmed';
   }
 
   get contest(): Contest | null {
-    const { confirmation } = this.value;
+    const { confirmation } = this.current;
     return confirmation.type === 'contested' ? confirmation.contest : null;
   }
 
   /** A comparison at an earlier slot cannot confirm the state. */
   get awaitedSlot(): Slot {
-    const { confirmation } = this.value;
+    const { confirmation } = this.current;
     return confirmation.type === 'unconfirmed' || confirmation.type === 'contested'
       ? confirmation.through
       : 0;
@@ -130,6 +126,6 @@ export class TrustView implements LogTrust {
 
   /** True if a majority has agreed with this state at the slot or a later one. */
   isAgreed(slot: Slot): boolean {
-    return slot <= this.value.agreedThrough;
+    return slot <= this.current.agreedThrough;
   }
 }

@@ -5,8 +5,8 @@ import type { Done, LogStore } from '@kvd/log-core';
 
 interface LogObserver {
   /** A write of the log begins. onWritten() or onFailure() follows. */
-  onWriteStart(): void;
-  onWritten(entries: number, bytes: number, seconds: number): void;
+  onWriteStart(nowMs: number): void;
+  onWritten(entries: number, bytes: number, seconds: number, nowMs: number): void;
   onFailure(error: Error): void;
 }
 
@@ -30,10 +30,11 @@ export class ObservedLog implements LogStore {
 
   write(batch: Persist, done: Done<number>): void {
     const startMs = performance.now();
-    this.#observer.onWriteStart();
+    this.#observer.onWriteStart(startMs);
     this.#log.write(batch, (error, writeNumber) => {
+      const nowMs = performance.now();
       if (error === null)
-        this.#observer.onWritten(batch.entries.length, valueBytes(batch), secondsSince(startMs));
+        this.#observer.onWritten(batch.entries.length, valueBytes(batch), (nowMs - startMs) / 1e3, nowMs);
       else this.#observer.onFailure(error);
       done(error, writeNumber);
     });

@@ -106,12 +106,11 @@ export class SlownessMeter {
     this.#report(Math.round(this.#slowness.read(nowMs)));
   }
 
-  onWriteStart(): void {
-    this.#slowness.onWriteStart(performance.now());
+  onWriteStart(nowMs: number): void {
+    this.#slowness.onWriteStart(nowMs);
   }
 
-  onWriteEnd(): void {
-    const nowMs = performance.now();
+  onWriteEnd(nowMs: number): void {
     this.#slowness.onWriteEnd(nowMs);
     // The leader must not learn that this write is stored before it learns how slow it was.
     if (this.#slowness.isDiskSlow) this.#report(Math.round(this.#slowness.read(nowMs)));

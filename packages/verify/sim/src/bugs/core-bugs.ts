@@ -17,6 +17,7 @@ import {
   withRules,
 } from './broken-cores.js';
 import type { Bug } from './bug.js';
+import { wrap } from './patch.js';
 
 function smallQuorum(name: string, replicas: number): Bug {
   const rules = withRules({
@@ -110,6 +111,21 @@ export const CORE_BUGS: readonly Bug[] = [
     ...withMappedInput((input) =>
       'writeNumber' in input && 'from' in input ? { ...input, writeNumber: Number.MAX_SAFE_INTEGER } : input,
     ),
+  },
+  {
+    name: 'missed-wake-up',
+    title: 'the main loop does not resume the service after it has applied a slot',
+    seed: 1,
+    replica: ({
+      log: {
+        internals: { loop },
+      },
+    }) =>
+      wrap(loop, 'applyChosenSlots', (applyChosenSlots) => (input) => {
+        const { service } = loop.due;
+        applyChosenSlots(input);
+        loop.due.service = service;
+      }),
   },
   {
     // A large promise is sent in pages. `throughSlot: null` marks the last page.

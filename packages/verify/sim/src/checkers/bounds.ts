@@ -18,7 +18,7 @@ export function checkBounds(log: ReplicatedLog, id: number): void {
   };
   check('accepted entries', acceptor?.accepted.size ?? 0, alpha + 1);
   check('known values', learner?.chosenOutOfOrder.size ?? 0, alpha + 1);
-  check('slots in flight', log.internals.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
+  check('slots in flight', log.internals.node.context.proposer?.leadership?.inFlight.size ?? 0, alpha);
   check('apply queue', log.internals.stateManager.applier.queue.length, APPLY_QUEUE_MAX);
   check('requests', log.internals.requests.unanswered, PENDING_MAX);
 }

@@ -121,7 +121,7 @@ export class DiskBudget {
 
 /** Configurations that this leader has proposed and that are not chosen yet. */
 function configurationsInFlight({ log }: LogHost): Configuration[] {
-  const proposals = log?.internals.node.proposer?.leadership?.inFlight.values() ?? [];
+  const proposals = log?.internals.node.context.proposer?.leadership?.inFlight.values() ?? [];
   return [...proposals].flatMap(({ value }) => (value.type === 'configuration' ? [value.configuration] : []));
 }
 

@@ -15,6 +15,7 @@ import type { ReplicaPorts } from '@kvd/store-service';
 import type { LogDirectory, LogDirectoryOptions } from '@kvd/log-directory';
 import { DirectoryError, type Schedule } from '@kvd/storage';
 import type { MemoryProcessPorts } from '@kvd/data-directory';
+import { checkWakeUps } from '../checkers/missed-wake-ups.js';
 import { checkSentFrame } from '../checkers/sent-frames.js';
 import { safety } from '../checkers/violation.js';
 import { Dialer } from '../network/dialer.js';
@@ -416,6 +417,11 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     const { world, id } = this;
     this.phase = 'up';
     this.service = service;
+    checkWakeUps(service.log, world.clock, (violation) =>
+      world.guard(() => {
+        if (!this.isDying) throw violation;
+      }),
+    );
     world.eventLog.trace(
       id,
       () =>

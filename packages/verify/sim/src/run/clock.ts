@@ -20,14 +20,15 @@ interface ScheduledEvent {
 export class VirtualClock {
   nowMs = 0;
   private readonly heap: ScheduledEvent[] = [];
-  private count = 0;
+  /** How many events have ever been scheduled. */
+  scheduledEvents = 0;
 
   after(delayMs: number, run: () => void): void {
     this.at(this.nowMs + delayMs, run);
   }
 
   at(atMs: number, run: () => void): void {
-    this.push({ atMs: Math.max(atMs, this.nowMs), order: this.count++, run });
+    this.push({ atMs: Math.max(atMs, this.nowMs), order: this.scheduledEvents++, run });
   }
 
   /**
@@ -48,7 +49,7 @@ export class VirtualClock {
 
   /** The number of events scheduled so far, including those that have run. */
   get events(): number {
-    return this.count;
+    return this.scheduledEvents;
   }
 
   private push(event: ScheduledEvent): void {

@@ -77,7 +77,7 @@ export class ProcessRecorder {
   }
 
   private onPromise({ ballot, fromSlot, throughSlot }: Extract<Message, { type: 'promise' }>): void {
-    const state = this.node.proposer?.state;
+    const state = this.node.context.proposer?.state;
     if (state?.phase === 'preparing' && state !== this.campaign) {
       this.campaign = state;
       this.proposals.clear();
