@@ -277,7 +277,11 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   // The application's calls
 
   submit(command: Command, options?: SubmitOptions): Promise<Result> {
-    return this.call(() => this.requireService().submitter.submit(command, options) as Promise<Result>);
+    try {
+      return this.requireService().submitter.submit(command, options) as Promise<Result>;
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
   }
 
   read<T>(reader: (context: ReadContext) => T, options?: CallOptions): Promise<Awaited<T>> {
@@ -285,7 +289,6 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   }
 
   async *entries(options: EntriesOptions<boolean> = {}): AsyncGenerator<UncertainLogEntry<Command>> {
-    this.checkOpen();
     yield* this.requireService().entries.entries(options, () => this.checkOpen()) as AsyncGenerator<
       UncertainLogEntry<Command>
     >;
@@ -293,7 +296,6 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   /** Takes a request of a remote client. @throws KvdError, in which case `respond` is not called */
   serveClient(client: RemoteClient, request: SessionRequest, respond: Respond): void {
-    this.checkOpen();
     this.handle.loop.drainAtEndOfTurn();
     this.requireService().clients.serve(client, request, respond);
   }
@@ -380,6 +382,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   }
 
   private requireService(): MachineService {
+    this.checkOpen();
     if (this.mode.type === 'running') return this.mode;
     throw new KvdError(
       'KVD_BAD_REQUEST',

@@ -74,7 +74,7 @@ export class MachineService implements MachineMode {
   private reported = { index: 0, migratedVersion: 0, wasRestored: false };
   /** When the machine was last repaired after a divergence, by the steady clock. */
   private repairedAtMs: number | 'repairing' = Number.NEGATIVE_INFINITY;
-  private hasFlushedInTurn = false;
+  private journalFlush: 'idle' | 'written' | 'wanted-again' = 'idle';
   private isClosed = false;
 
   constructor(private readonly deps: MachineServiceDependencies) {
@@ -183,6 +183,7 @@ export class MachineService implements MachineMode {
     this.agreement.tick();
     this.flushJournal();
     this.versions.tick();
+    this.timers?.tick();
     this.submitter.tick();
     this.clients.tick();
     this.reader.tick();
@@ -289,12 +290,18 @@ export class MachineService implements MachineMode {
     else if (message.type === 'votes-reply') this.agreement.onReply(from, message);
   }
 
-  /** Writes at most once in a turn of the event loop. What remains is written by a later pass, or on the next tick. */
+  /** Writes at once, and then not again before the end of this turn of the event loop. */
   private flushJournal(): void {
     const { state, log, ports } = this.deps;
-    if (this.hasFlushedInTurn || !state.outcomes.flush(log.slots.durableChosenThrough)) return;
-    this.hasFlushedInTurn = true;
-    ports.endOfTurn(() => (this.hasFlushedInTurn = false));
+    if (this.journalFlush !== 'idle') this.journalFlush = 'wanted-again';
+    else if (state.outcomes.flush(log.slots.durableChosenThrough)) {
+      this.journalFlush = 'written';
+      ports.endOfTurn(() => {
+        const isWanted = this.journalFlush === 'wanted-again' && !this.isClosed;
+        this.journalFlush = 'idle';
+        if (isWanted) this.flushJournal();
+      });
+    }
   }
 
   private reportApplied(): void {

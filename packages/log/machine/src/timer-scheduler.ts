@@ -42,11 +42,17 @@ export class TimerScheduler {
     readonly repeatAtMs: number;
   } | null = null;
   private isProposing = false;
+  private hasTicked = false;
   private readonly session: string;
   private sequence = 0;
 
   constructor(private readonly deps: TimerSchedulerDependencies) {
     this.session = newSessionId(deps.ports.random);
+  }
+
+  /** Only a tick and a change of the state make a timer due, so that no other input has to. */
+  tick(): void {
+    this.hasTicked = true;
   }
 
   pump(): void {
@@ -56,6 +62,8 @@ export class TimerScheduler {
     const slot = state.appliedThrough;
     if (this.next?.slot !== slot || this.next.leadership !== leadership)
       this.next = { leadership, slot, timer: state.nextTimer() };
+    else if (!this.hasTicked) return;
+    this.hasTicked = false;
     const { timer } = this.next;
     if (this.lastFired !== null && !isSameTimer(timer, this.lastFired.timer)) this.lastFired = null;
     if (timer === null || !clock.isReady || clock.nowMs() < timer.atMs) return;

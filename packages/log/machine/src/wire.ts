@@ -43,10 +43,16 @@ export interface EncodedCommand {
 const id = str('id', IDEMPOTENCY_KEY_BYTES_MAX);
 const version = uint('version');
 
+/** How a command without an id begins: an array of two, and the empty string. */
+const WITHOUT_ID = Uint8Array.of(0x92, 0xa0);
+
 /** Writes a command up to its bytes, of which the caller then writes `length`. */
 export function writeCommandHeader(out: MsgpackWriter, commandId: string, length: number): void {
-  out.array(2);
-  id.write(out, commandId);
+  if (commandId === '') out.raw(WITHOUT_ID);
+  else {
+    out.array(2);
+    id.write(out, commandId);
+  }
   out.binHeader(length);
 }
 
@@ -57,8 +63,9 @@ export const commandCodec: Codec<EncodedCommand> = codec(
     out.raw(value.bytes);
   },
   (reader) => {
-    reader.expectArray(2, 'command');
-    return { id: id.read(reader), bytes: reader.readBin('command', VALUE_BYTES_MAX) };
+    const hasId = !reader.skipIfNext(WITHOUT_ID);
+    if (hasId) reader.expectArray(2, 'command');
+    return { id: hasId ? id.read(reader) : '', bytes: reader.readBin('command', VALUE_BYTES_MAX) };
   },
 );
 

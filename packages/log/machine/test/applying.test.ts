@@ -38,7 +38,7 @@ function replica(session = 'a', shouldYield = () => false) {
       const [id, command] = typeof each === 'string' ? ['', each] : each;
       return queue.add(id, prepareValue(command), 0, undefined).promise.catch(({ code }) => code);
     });
-    const group = queue.shift(() => true);
+    const group = queue.shift(0, () => true);
     const { sequence } = sent.add(group, 0);
     const entry = encodeAs(encodedGroupCodec, {
       type: 'stamped-group',

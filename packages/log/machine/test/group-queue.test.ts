@@ -32,7 +32,7 @@ const entryOf = ({ submissions, bytes }: EncodedGroup) =>
 
 function drain(queue: GroupQueue, keep: (submission: Submission) => boolean = () => true): Uint8Array[] {
   const entries = [];
-  while (!queue.isEmpty) entries.push(entryOf(queue.shift(keep)));
+  while (queue.submissions.length > 0) entries.push(entryOf(queue.shift(Infinity, keep)));
   return entries;
 }
 
@@ -44,7 +44,7 @@ test('a group has the bytes that the codec of entries writes', async (t) => {
   const commands = values.map((value, at) => ({ id: 'ü'.repeat(at * 20), bytes: encodeValue(value) }));
   const queue = newQueue();
   for (const [at, value] of values.entries()) add(queue, value, commands[at]?.id);
-  const entry = entryOf(queue.shift(() => true));
+  const entry = entryOf(queue.shift(0, () => true));
   t.ok(Buffer.from(entry).equals(encodeAs(entryCodec, { ...HEADER, commands })));
 });
 

@@ -37,28 +37,24 @@ export class Call<Result> {
   isSettled = false;
   /** True once the call may take effect, whatever its caller is told. */
   mayHaveEffect = false;
-  private resolvePromise!: (result: Result) => void;
-  private rejectPromise!: (error: unknown) => void;
+  private readonly resolvers = Promise.withResolvers<Result>();
 
   constructor(
     public deadlineMs: number,
-    private readonly signal: AbortSignal | undefined,
+    readonly signal: AbortSignal | undefined,
   ) {
-    this.promise = new Promise((resolve, reject) => {
-      this.resolvePromise = resolve;
-      this.rejectPromise = reject;
-    });
+    this.promise = this.resolvers.promise;
     if (signal !== undefined) watchSignal(signal, this);
   }
 
   resolve(result: Result): void {
     this.settle();
-    this.resolvePromise(result);
+    this.resolvers.resolve(result);
   }
 
   reject(error: unknown): void {
     this.settle();
-    this.rejectPromise(error);
+    this.resolvers.reject(error);
   }
 
   private settle(): void {

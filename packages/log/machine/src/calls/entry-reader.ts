@@ -41,7 +41,7 @@ export class EntryReader {
   ) {}
 
   get isWaiting(): boolean {
-    return this.waiters.length > 0;
+    return this.waiters.some(({ call }) => !call.isSettled);
   }
 
   get calls(): readonly Call<unknown>[] {

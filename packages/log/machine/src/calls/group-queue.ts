@@ -44,10 +44,6 @@ export class GroupQueue {
   /** @param writer is used by nothing else, because the open group stays in it */
   constructor(private readonly writer: MsgpackWriter) {}
 
-  get isEmpty(): boolean {
-    return this.open.length === 0 && this.closed.length === 0;
-  }
-
   get submissions(): readonly Submission[] {
     return [...[...this.closed].flatMap(({ submissions }) => submissions), ...this.open];
   }
@@ -55,10 +51,13 @@ export class GroupQueue {
   /** If this throws, nothing is queued. */
   add(id: string, value: PreparedValue, timeoutMs: number, signal: AbortSignal | undefined): Submission {
     const { writer } = this;
-    const isFull = writer.length + value.length + OVERHEAD_BYTES > GROUP_BYTES;
-    if (isFull || this.open.length === GROUP_COMMANDS_MAX) this.close();
-    if (this.open.length === 0) writer.begin(Math.max(GROUP_BYTES, value.length + OVERHEAD_BYTES));
-    const start = writer.length;
+    let start = writer.length;
+    if (start + value.length + OVERHEAD_BYTES > GROUP_BYTES || this.open.length === GROUP_COMMANDS_MAX)
+      this.close();
+    if (this.open.length === 0) {
+      writer.begin(Math.max(GROUP_BYTES, value.length + OVERHEAD_BYTES));
+      start = 0;
+    }
     writeCommandHeader(writer, id, value.length);
     writeValue(writer, value);
     const submission = new Submission(id, value.length, timeoutMs, signal);
@@ -69,34 +68,46 @@ export class GroupQueue {
   }
 
   /**
-   * Removes the first group, and returns those of its commands that are to be kept. The queue must not be empty. The caller
-   * must release the bytes.
+   * Removes the first group, and returns those of its commands that are to be kept. `keep` is asked only about those that may have
+   * ended by now. The queue must not be empty. The caller must release the bytes.
    */
-  shift(keep: (submission: Submission) => boolean): EncodedGroup {
-    if (this.closed.length === 0) this.close();
-    return filtered(this.closed.shift() as EncodedGroup, keep);
+  shift(nowMs: number, keep: (submission: Submission) => boolean): EncodedGroup {
+    const group = this.closed.shift() ?? this.takeOpen();
+    const kept: Submission[] = [];
+    for (const each of group.submissions)
+      if ((each.signal === undefined && nowMs < each.deadlineMs) || keep(each)) kept.push(each);
+    return withOnly(group, kept);
   }
 
   /** Removes the other commands, and frees their memory. */
   filter(keep: (submission: Submission) => boolean): void {
     const kept = new Set(this.submissions.filter(keep));
     if (this.open.some((submission) => !kept.has(submission))) this.close();
-    const groups = [...this.closed].map((group) => filtered(group, (submission) => kept.has(submission)));
+    const groups = [...this.closed].map((group) =>
+      withOnly(
+        group,
+        group.submissions.filter((each) => kept.has(each)),
+      ),
+    );
     this.closed = new Fifo();
     for (const group of groups) if (group.submissions.length > 0) this.closed.push(group);
   }
 
   private close(): void {
-    if (this.open.length === 0) return;
-    this.closed.push({ submissions: this.open, bytes: this.writer.finish() });
+    if (this.open.length > 0) this.closed.push(this.takeOpen());
+  }
+
+  private takeOpen(): EncodedGroup {
+    const submissions = this.open;
     this.open = [];
+    return { submissions, bytes: this.writer.finish() };
   }
 }
 
 /** Also leaves out the bytes of an add() that has thrown. */
-function filtered(group: EncodedGroup, keep: (submission: Submission) => boolean): EncodedGroup {
-  const submissions = group.submissions.filter(keep);
-  const length = submissions.reduce((sum, { start, end }) => sum + end - start, 0);
+function withOnly(group: EncodedGroup, submissions: readonly Submission[]): EncodedGroup {
+  let length = 0;
+  for (const { start, end } of submissions) length += end - start;
   if (length === group.bytes.length) return group;
   const bytes = new Uint8Array(length);
   let offset = 0;

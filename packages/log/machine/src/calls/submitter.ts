@@ -4,21 +4,13 @@
  * happen at most once (sessions.ts).
  */
 import type { LogHandle } from '@kvd/log-core';
-import {
-  type ClusterMs,
-  decodeAs,
-  encodeAs,
-  IDEMPOTENCY_KEY_BYTES_MAX,
-  KvdError,
-  type MsgpackWriter,
-  supports,
-} from '@kvd/protocol';
-import { prepareValue, withoutBufferPrefix } from '@kvd/protocol/machine';
+import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, KvdError, type MsgpackWriter } from '@kvd/protocol';
+import { prepareValue } from '@kvd/protocol/machine';
 import type { SubmitOptions } from '../api.js';
 import type { MachinePorts } from '../ports.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
-import { commandCodec, encodedGroupCodec } from '../wire.js';
+import { encodedGroupCodec } from '../wire.js';
 import { type Call, checkCallOptions, DEFAULT_TIMEOUT_MS, obstacleOf } from './call.js';
 import { type EncodedGroup, GroupQueue, type Submission } from './group-queue.js';
 import type { OutcomeFinder } from './outcome-finder.js';
@@ -72,24 +64,18 @@ export class Submitter {
     const signal = options?.signal;
     const value = prepareValue(command);
     const pendingBytes = this.queuedBytes + this.sent.valueBytes;
-    if (this.pendingCommands >= PENDING_COMMANDS_MAX || pendingBytes + value.length > PENDING_BYTES_MAX)
+    const pendingCommands = this.queuedCommands + this.sent.commands;
+    if (pendingCommands >= PENDING_COMMANDS_MAX || pendingBytes + value.length > PENDING_BYTES_MAX)
       throw new KvdError(
         'KVD_OVERLOADED',
-        `${this.pendingCommands} commands with ${pendingBytes} bytes are pending; nothing was done, try again when some have ended`,
+        `${pendingCommands} commands with ${pendingBytes} bytes are pending; nothing was done, try again when some have ended`,
       );
     const submission = this.queue.add(id, value, options?.timeoutMs ?? DEFAULT_TIMEOUT_MS, signal);
-    this.untimed.push(submission);
+    // The loop never runs at once, so the state does not change in the middle of the application's code.
+    if (this.untimed.push(submission) === 1) this.log.loop.drainAtEndOfTurn();
     this.queuedCommands += 1;
     this.queuedBytes += value.length;
     return submission.promise;
-  }
-
-  /** The timeouts of one turn begin together at its end, which saves a reading of two clocks for each command. */
-  private startTimeouts(): void {
-    if (this.untimed.length === 0) return;
-    const nowMs = this.ports.steadyMs();
-    for (const submission of this.untimed) submission.deadlineMs = nowMs + submission.timeoutMs;
-    this.untimed = [];
   }
 
   /** @throws KvdError KVD_BAD_REQUEST, KVD_OVERLOADED */
@@ -116,12 +102,15 @@ export class Submitter {
    */
   pump(): void {
     const { queue, sent } = this;
-    this.startTimeouts();
     if (sent.withoutOutcome.length > 0)
       for (const submission of sent.withoutOutcome.splice(0)) this.finder.find(submission.id, submission);
-    while (!queue.isEmpty && sent.size < SENT_GROUPS_MAX && isCaughtUp(this.log)) {
-      const nowMs = this.ports.steadyMs();
-      const group = queue.shift((submission) => this.checkQueued(submission, nowMs, EARLIER_COMMANDS));
+    if (this.untimed.length === 0 && (this.queuedCommands === 0 || sent.size >= SENT_GROUPS_MAX)) return;
+    // The timeouts of one turn begin together, which saves a reading of two clocks for each command.
+    const nowMs = this.ports.steadyMs();
+    for (const submission of this.untimed) submission.deadlineMs = nowMs + submission.timeoutMs;
+    this.untimed = [];
+    while (this.queuedCommands > 0 && sent.size < SENT_GROUPS_MAX && isCaughtUp(this.log)) {
+      const group = queue.shift(nowMs, (submission) => this.checkQueued(submission, nowMs, EARLIER_COMMANDS));
       if (group.submissions.length > 0) this.sendNew(group);
     }
   }
@@ -149,10 +138,7 @@ export class Submitter {
 
   private send(group: SentGroup, after: number): void {
     const { sequence, encoded } = group;
-    const bytes = supports(this.log.cluster.version, 'buffer-values')
-      ? encoded.bytes
-      : withoutBuffers(encoded);
-    const commands = { count: encoded.submissions.length, bytes };
+    const commands = { count: encoded.submissions.length, bytes: encoded.bytes };
     const { seenMs } = this;
     const { session } = this.sent;
     const entry = { type: 'stamped-group', session, sequence, after, commands, seenMs } as const;
@@ -178,7 +164,7 @@ export class Submitter {
 
   tick(): void {
     const nowMs = this.ports.steadyMs();
-    if (!this.queue.isEmpty) {
+    if (this.queuedCommands > 0) {
       const obstacle = obstacleOf(this.whyNotReady, EARLIER_COMMANDS);
       this.queue.filter((submission) => this.checkQueued(submission, nowMs, obstacle));
     }
@@ -209,17 +195,4 @@ export class Submitter {
     this.queuedBytes -= submission.valueBytes;
     return false;
   }
-}
-
-/** The group's commands for a cluster without the capability `buffer-values`. submit() may not know the cluster's version yet. */
-function withoutBuffers({ submissions, bytes }: EncodedGroup): Uint8Array {
-  const commands = submissions.map(({ start, end }) =>
-    decodeAs(commandCodec, bytes.subarray(start, end), 'command'),
-  );
-  if (commands.every((command) => withoutBufferPrefix(command.bytes) === command.bytes)) return bytes;
-  return Buffer.concat(
-    commands.map((command) =>
-      encodeAs(commandCodec, { id: command.id, bytes: withoutBufferPrefix(command.bytes) }),
-    ),
-  );
 }

@@ -36,8 +36,10 @@ export class SnapshotSchedule {
   private retryAtMs = 0;
   private retryDelayMs = RETRY_MS_MIN;
   private burstEndMs = 0;
-  /** From 0 up to 1 while the next interval is shortened. It keeps a restarted replica from landing on another's slot. */
-  private jitter: number | null = null;
+  /** From 0 up to 1. It keeps a restarted replica from landing on another's slot. */
+  private jitter = 0;
+  /** The part of an interval after which the next snapshot is due. Null until this replica is one of several members. */
+  private share: number | null = 1;
 
   constructor(
     private readonly slotsMin: number,
@@ -48,7 +50,8 @@ export class SnapshotSchedule {
   isDue(isRequired: boolean): boolean {
     if (this.hasFailed) return this.ports.steadyMs() >= this.retryAtMs;
     if (isRequired || this.isWanted) return true;
-    const share = this.share;
+    this.share ??= this.shareOf(this.rankOf());
+    const share = this.share ?? 1;
     const hasGrown =
       this.slots >= share * this.slotsMin ||
       this.logBytes >= share * BURST_LOG_BYTES_MIN ||
@@ -56,10 +59,8 @@ export class SnapshotSchedule {
     return hasGrown && this.logBytes >= share * SNAPSHOT_FRACTION * this.snapshotBytes;
   }
 
-  private get share(): number {
-    if (this.jitter === null) return 1;
-    const { rank, members } = this.rankOf();
-    return rank < 0 || members === 1 ? 1 : (rank + 1 - this.jitter / 2) / members;
+  private shareOf({ rank, members }: MemberRank): number | null {
+    return rank < 0 || members === 1 ? null : (rank + 1 - this.jitter / 2) / members;
   }
 
   onApplied(value: Value): void {
@@ -73,7 +74,8 @@ export class SnapshotSchedule {
     this.slots = 0;
     this.logBytes = 0;
     this.burstEndMs = this.ports.steadyMs() + BURST_MS;
-    this.jitter = isShared ? this.ports.random() : null;
+    this.share = isShared ? null : 1;
+    if (isShared) this.jitter = this.ports.random();
   }
 
   onStored(bytes: number): void {

@@ -262,7 +262,9 @@ export class MachineState implements StateMachine, StateParts {
   }
 
   get needsPeerSnapshot(): boolean {
-    return this.isRestoring || this.initial.isAwaited || !this.guard.mayApply(this.version);
+    return (
+      this.driver.isRestoring || this.initial.isAwaited || !this.guard.mayApply(this.metadata.head.version)
+    );
   }
 
   private get isStoredBeforeJoining(): boolean {
@@ -293,15 +295,15 @@ export class MachineState implements StateMachine, StateParts {
 
   get needsSnapshot(): boolean {
     const { head } = this.metadata;
+    // The last two cases let a later version of the program recover without a peer.
+    const isRequired =
+      this.snapshots.slot < head.preparedSlot ||
+      !this.guard.isBaseSafe ||
+      (this.isStoredBeforeJoining && this.guard.isMemberIn(head.configurations));
+    if (!this.schedule.isDue(isRequired)) return false;
     if (!this.isAtSlotBoundary || !this.mayCapture || this.initial.isWriting) return false;
     // A replay that the agreed hash has yet to confirm must not become the base of later ones.
-    if (head.slot < Math.min(this.agreedHash.last.slot, this.ports.log.recovered.chosenThrough)) return false;
-    // The last two cases let a later version of the program recover without a peer.
-    return this.schedule.isDue(
-      this.durableThrough < head.preparedSlot ||
-        !this.guard.isBaseSafe ||
-        (this.isStoredBeforeJoining && this.guard.isMemberIn(head.configurations)),
-    );
+    return head.slot >= Math.min(this.agreedHash.last.slot, this.ports.log.recovered.chosenThrough);
   }
 
   // Applying
@@ -309,8 +311,8 @@ export class MachineState implements StateMachine, StateParts {
   /** A replay of slots that the index has needs their outcomes, to compare them with the machine's (O2). */
   prepare(_value: Value, done: Done<void>): boolean {
     const { commands, metadata } = this;
-    const first = Math.max(this.expectedTo, metadata.nextIndex);
-    if (first > metadata.nextIndex || !commands.isAhead(this.appliedThrough)) return true;
+    if (!commands.isAhead(metadata.head.slot) || this.expectedTo > metadata.nextIndex) return true;
+    const first = metadata.nextIndex;
     this.expectedTo = Number.POSITIVE_INFINITY;
     const loading = commands.outcomesIn(from(first)).then(({ outcomes, end }) => {
       this.outcomes.agreed.fillFrom(outcomes, { first, end });
@@ -325,7 +327,7 @@ export class MachineState implements StateMachine, StateParts {
   }
 
   apply(slot: Slot, value: Value): readonly boolean[] | null {
-    if (slot !== this.appliedThrough + 1)
+    if (slot !== this.metadata.head.slot + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
     this.guard.onApplying(slot, value);
     // If the disk has lost the end of the log, the indexes that follow may now mean other commands.
@@ -340,7 +342,6 @@ export class MachineState implements StateMachine, StateParts {
     this.sliceEndMs = this.ports.monotonicMs() + this.sliceLeftMs;
     try {
       const step = this.unfinishedSlot.next();
-      this.sliceLeftMs = this.sliceEndMs - this.ports.monotonicMs();
       if (step.done !== true) return null;
       this.onSlotFinished(value);
       return step.value;
@@ -360,8 +361,8 @@ export class MachineState implements StateMachine, StateParts {
     this.unfinishedSlot = null;
     if (this.metadata.head.slot === this.agreedHash.last.slot) this.checkAgreedHash();
     this.schedule.onApplied(value);
-    const isReplaying = this.appliedThrough < this.ports.log.recovered.chosenThrough;
-    if (this.earlierIds.length === 0 || this.index < this.driver.index || isReplaying) return;
+    if (this.earlierIds.length === 0 || this.index < this.driver.index) return;
+    if (this.appliedThrough < this.ports.log.recovered.chosenThrough) return;
     this.earlierIds.length = 0;
     this.earlierClients.length = 0;
     this.journal.forgetRecovered();
@@ -382,7 +383,10 @@ export class MachineState implements StateMachine, StateParts {
       holdingOutcomes: (transaction) => this.sent.holdingOutcomes(transaction),
       onVersion: (version) => this.initial.capture(version),
       onFounders: (founders) => this.initial.onFounders(founders),
-      shouldYield: () => this.ports.monotonicMs() >= this.sliceEndMs,
+      shouldYield: () => {
+        this.sliceLeftMs = this.sliceEndMs - this.ports.monotonicMs();
+        return this.sliceLeftMs <= 0;
+      },
     });
   }
 

@@ -25,6 +25,8 @@ import { type OutcomeRun, OVERHEAD_BYTES } from '../outcomes/outcome-runs.js';
 
 /** A slot's record must fit into a message. Further commands are recorded as rejected, but without their Rejection. */
 const REJECTION_BYTES_PER_SLOT = 512 * 1024;
+/** The clock is read after the first, second and fourth command of a slot or a pause, and then after this many. */
+const COMMANDS_PER_CLOCK_READING = 8;
 const NO_OUTCOMES: readonly OutcomeRun[] = [];
 
 /** Receives the outcome of the command at this position of a group, before the next command is applied. */
@@ -72,6 +74,11 @@ export class SlotApplier {
   /** The outcomes that the journal does not have yet. */
   private idOutcomes: IdOutcome[] = [];
   private isInTransaction = false;
+  /** The index of the next command. Only the first of a group can follow a jump. */
+  private nextIndex = 0;
+  /** The commands since the slot began or paused, and the number at which shouldYield() is asked next. */
+  private sliceCommands = 0;
+  private askAtCommands = 1;
 
   constructor(private readonly deps: SlotApplierDependencies) {}
 
@@ -81,6 +88,7 @@ export class SlotApplier {
     const { head } = metadata;
     const firstIndex = metadata.nextIndex;
     this.position = 0;
+    this.beginSlice();
     this.skipped = [];
     this.appliedBytes = 0;
     this.rejectionBytes = 0;
@@ -224,7 +232,8 @@ export class SlotApplier {
     listener: OutcomeListener | null,
   ): Interruption | null {
     const needsTransaction = this.deps.driver.hasTransactions && !this.isInTransaction;
-    this.unrecorded = this.deps.metadata.nextIndex;
+    this.nextIndex = this.deps.metadata.nextIndex;
+    this.unrecorded = this.nextIndex;
     try {
       for (let position = this.position - start; position < commands.length; position += 1) {
         const command = commands[position] as EncodedCommand;
@@ -234,13 +243,22 @@ export class SlotApplier {
         this.position += 1;
         listener?.(position, outcome);
         this.deps.onOutcome?.(command, outcome);
-        if (this.deps.shouldYield()) return 'pause';
+        if (++this.sliceCommands < this.askAtCommands) continue;
+        this.askAtCommands += Math.min(this.sliceCommands, COMMANDS_PER_CLOCK_READING);
+        if (!this.deps.shouldYield()) continue;
+        this.beginSlice();
+        return 'pause';
       }
       return null;
     } finally {
       // If apply() has thrown, an earlier outcome that contradicts the log (O2) is the better explanation.
       this.recordBefore(this.deps.metadata.head.index + 1);
     }
+  }
+
+  private beginSlice(): void {
+    this.sliceCommands = 0;
+    this.askAtCommands = 1;
   }
 
   private reachesMachine({ id }: EncodedCommand): boolean {
@@ -285,7 +303,8 @@ export class SlotApplier {
 
   private execute({ bytes }: EncodedCommand): Outcome {
     const { driver, metadata } = this.deps;
-    const { head, nextIndex: index } = metadata;
+    const { head } = metadata;
+    const index = this.nextIndex++;
     const { timeMs, version } = head;
     const outcome =
       index <= driver.index
