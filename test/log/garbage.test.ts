@@ -1,13 +1,7 @@
 /** What a stream of commands costs an application with a large heap (BUFFERS.md). It is counted, and not timed. */
-import { fork } from 'node:child_process';
-import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import path from 'node:path';
 import { connectLog } from '@kvd/client';
 import { test } from 'tap';
-import { root } from '../support/cluster.js';
-import { freeAddress } from './support/counters.js';
+import { forkReplicas } from './support/forked-replicas.js';
 
 interface Counts {
   readonly fullCollections: number;
@@ -18,33 +12,10 @@ interface Counts {
 test('commands provoke no full collection, and few system calls', {
   skip: process.platform !== 'linux',
 }, async (t) => {
-  const data = mkdtempSync(path.join(tmpdir(), 'kvd-log-'));
-  const peers = { 1: await freeAddress(), 2: await freeAddress(), 3: await freeAddress() };
-  const replicas = [1, 2, 3].map((id) => {
-    // A busy machine must not cause an election. V8's memory reducer collects by the clock.
-    const options = { id, peers, data: path.join(data, `${id}`), electionTimeoutMs: 3_000, slowLeaderMs: 0 };
-    const child = fork(path.join(root, 'test/log/support/large-heap.mjs'), [JSON.stringify(options)], {
-      execArgv: ['--no-memory-reducer'],
-    });
-    const exited = once(child, 'exit');
-    const answer = (): Promise<unknown[]> =>
-      Promise.race([
-        once(child, 'message'),
-        exited.then(() => Promise.reject(new Error(`replica ${id} has exited`))),
-      ]);
-    const call = async (name: string, argument?: object): Promise<Counts> => {
-      child.send([name, argument]);
-      return (await answer())[0] as Counts;
-    };
-    return { child, exited, started: answer(), call };
-  });
-  t.teardown(async () => {
-    for (const { child } of replicas) child.kill('SIGKILL');
-    await Promise.all(replicas.map(({ exited }) => exited));
-    rmSync(data, { recursive: true });
-  });
-  await Promise.all(replicas.map(({ started }) => started));
-  const [leader] = replicas as [(typeof replicas)[number]];
+  // A busy machine must not cause an election. V8's memory reducer collects by the clock.
+  const options = { electionTimeoutMs: 3_000, slowLeaderMs: 0 };
+  const replicas = await forkReplicas<Counts>(t, 'large-heap.mjs', options, ['--no-memory-reducer']);
+  const [leader] = replicas;
   await leader.call('lead');
   async function count(load: object): Promise<Counts[]> {
     await Promise.all(replicas.map(({ call }) => call('begin')));
@@ -61,7 +32,7 @@ test('commands provoke no full collection, and few system calls', {
   t.ok(Math.max(...collections) <= 1, `full collections for 200 MiB: ${collections.join()}`);
   t.equal(Math.min(...collections), 0);
 
-  await using client = await connectLog({ endpoints: peers[1], timeoutMs: 60_000 });
+  await using client = await connectLog({ endpoints: leader.address, timeoutMs: 60_000 });
   await leader.call('begin');
   const command = new Uint8Array(16_384);
   await Promise.all(
