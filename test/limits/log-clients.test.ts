@@ -8,6 +8,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { text } from 'node:stream/consumers';
 import { connectLog } from '@kvd/client';
 import { type Test, test } from 'tap';
 import { type ClientResponse, decodeOutcome } from '../../packages/common/protocol/src/machine.js';
@@ -181,6 +182,11 @@ test('connections, pipelined requests and sessions', async (t) => {
     new Promise((resolve) => socket.once('data', resolve).once('close', resolve));
   const flood = postHead('queries/never', 'Kvd-Timeout-Ms: 60000').repeat(20_000);
   await Promise.all(times(5, () => ended(replica.socket(flood))));
+  const pipeline = replica.socket(
+    sizedQuery(1).repeat(2_000),
+    postHead('queries/sized', 'Connection: close'),
+  );
+  t.equal((await text(pipeline)).match(/200 OK/g)?.length, 2_001, 'their requests no longer count');
   await replica.client.submit(0);
   const { request } = await replica.webSocket();
   let sessions = 0;

@@ -4,7 +4,7 @@ import { Agent, type IncomingMessage, request, type RequestOptions } from 'node:
 import { text } from 'node:stream/consumers';
 import type { Log } from '@kvd/log-library';
 import { test } from 'tap';
-import type { ClientResponse } from '../../packages/common/protocol/src/machine.js';
+import { type ClientResponse, encodeClientRequest } from '../../packages/common/protocol/src/machine.js';
 import { until } from '../support/kvd-process.js';
 import { ClientLogs, metricOf } from './support/client-logs.js';
 import { rawClient } from './support/raw-client.js';
@@ -122,6 +122,24 @@ test('while a client reads nothing, its results stay in its session, and it then
   slow.ws.resume();
   await until(() => receivedBytes > 48_000_000, 'the results');
   await untilMetric(log, 'pending_bytes', (total) => total === 0);
+});
+
+test('a query that is canceled before it has begun counts until its read has ended, and never runs', async (t) => {
+  const logs = new ClientLogs(t);
+  let runs = 0;
+  const log = await logs.openOne({ clients: { check: () => true, queries: { count: () => ++runs } } });
+  const { ws, request: ask } = await rawClient(log);
+  t.teardown(() => ws.terminate());
+  const query = { type: 'query', name: 'count', args: new Uint8Array(0) } as const;
+  const pair = [
+    encodeClientRequest(100, query),
+    encodeClientRequest(101, { type: 'cancel-query', query: 100 }),
+  ];
+  ws.send(Buffer.concat(pair));
+  await ask(query);
+  t.equal(runs, 1);
+  ws.send(Buffer.concat([...pair, ...pair]));
+  t.match(String((await once(ws, 'close'))[1]), /request id 100 is in use/);
 });
 
 test('small commands in chunks count by their size', async (t) => {

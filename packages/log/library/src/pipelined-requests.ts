@@ -1,13 +1,14 @@
 /** Serves the HTTP requests of one connection one at a time, so that a connection holds one body and one response. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { nextTick } from '@kvd/socket';
+import { CapacityLimiter } from '@kvd/host';
+import { nextTick, remoteAddressOf } from '@kvd/socket';
 
-/** On all connections together. A connection that adds a further one is closed. */
+/** On all connections together. One that adds a further request is closed, unless it has few. */
 const WAITING_MAX = 10_000;
 
 export class PipelinedRequests {
-  readonly #waiting = new Set<ServerResponse>();
+  readonly #waiting = new CapacityLimiter(WAITING_MAX);
   /** The response that each connection is sending. */
   readonly #current = new WeakMap<Socket, ServerResponse>();
 
@@ -26,12 +27,20 @@ export class PipelinedRequests {
       response.on('finish', () => this.#current.delete(request.socket));
       return serve();
     }
-    if (this.#waiting.size >= WAITING_MAX) return void request.socket.destroy();
-    this.#waiting.add(response);
-    request.once('close', () => this.#waiting.delete(response));
-    response.once('socket', () => {
+    const connection = remoteAddressOf(request);
+    if (!this.#waiting.hasCapacity(connection)) return void request.socket.destroy();
+    const release = this.#waiting.acquire(connection);
+    const onTurn = (): void => {
+      request.off('close', onClose);
+      release();
       // Node.js is still in the middle of handing the socket over.
-      if (this.#waiting.delete(response)) nextTick(() => this.whenFirst(request, response, serve));
-    });
+      nextTick(() => this.whenFirst(request, response, serve));
+    };
+    const onClose = (): void => {
+      response.off('socket', onTurn);
+      release();
+    };
+    response.once('socket', onTurn);
+    request.once('close', onClose);
   }
 }

@@ -64,7 +64,9 @@ export class RunningQuery {
   readonly #startMs = performance.now();
   /** Created on demand, because it costs more than a small query. */
   #controller: AbortController | undefined;
+  /** Set while the query's promise is awaited. */
   #timer: NodeJS.Timeout | undefined;
+  #isCanceled = false;
 
   constructor(
     call: QueryCall,
@@ -73,14 +75,19 @@ export class RunningQuery {
     this.#call = call;
   }
 
-  /** Called when the caller no longer waits. The call gets KVD_CLOSED, unless it has ended. */
+  /**
+   * Called when the caller no longer waits. The call gets KVD_CLOSED, unless it has ended. A query that has not begun ends only with its
+   * read, so that canceled queries cannot use up the reads that the application may have pending.
+   */
   cancel(): void {
-    if (this.#call !== null) this.#abort(new KvdError('KVD_CLOSED', 'the caller of the query has gone'));
+    this.#isCanceled = true;
+    if (this.#call !== null && this.#timer !== undefined) this.#abort(canceled());
   }
 
   begin(query: Query, context: ReadContext): void {
     const call = this.#call;
     if (call === null) return;
+    if (this.#isCanceled) return this.fail(canceled(), true);
     if (!call.hasRoom()) return this.fail(noRoomError(), false);
     const signalOf = (): AbortSignal => (this.#controller ??= new AbortController()).signal;
     const queryContext = {
@@ -135,3 +142,5 @@ export class RunningQuery {
     clearTimeout(this.#timer);
   }
 }
+
+const canceled = (): KvdError => new KvdError('KVD_CLOSED', 'the caller of the query has gone');

@@ -75,12 +75,11 @@ export interface Refusal extends ErrorJson {
   readonly isFromLog: boolean;
 }
 
-/** Pings a replica that has been silent for 10 s, and gives up after 30 s. Partial messages are not limited. */
+/** Pings a replica that has been silent for 10 s, and gives up after 30 s. */
 const LIVENESS: LivenessLimits = {
   tickMs: 5_000,
   pingAfterMs: 10_000,
   silentMaxMs: 30_000,
-  unfinishedBytesMax: Number.POSITIVE_INFINITY,
 };
 
 /** The most that is read of the HTTP response with which a server rejects the WebSocket upgrade. */
