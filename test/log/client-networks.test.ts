@@ -59,6 +59,41 @@ test("a log's calls, and a client that only reads, leave a replica that is cut o
   t.match(await entries.next(), { value: { command: 'second' } });
 });
 
+test('a reader without follow keeps its end at the next replica', async (t) => {
+  const logs = new ClientLogs(t);
+  const network = await privateNetwork(t);
+  const [leader, other] = await logs.openCluster(network.optionsOf);
+  network.sendNewConnectionsTo(leader.id);
+  const client = await logs.connect(leader, { endpoints: network.balancer.address });
+  // More than the client and the replica read ahead.
+  for (let i = 0; i < 8; i++) await client.submit('x'.repeat(600_000));
+  const indexes = [];
+  for await (const { index } of client.entries({ from: 1, follow: false })) {
+    indexes.push(index);
+    await client.submit('a correction');
+    if (index > 1) continue;
+    network.sendNewConnectionsTo(other.id);
+    network.balancer.reset();
+  }
+  t.strictSame(indexes, [1, 2, 3, 4, 5, 6, 7, 8]);
+  const { clusterId, version } = await leader.status();
+  t.strictSame(await client.status(), { id: other.id, clusterId, leader: leader.id, index: 16, version });
+});
+
+test('a reader asks the other replicas behind the balancer before it reports KVD_COMPACTED', async (t) => {
+  const logs = new ClientLogs(t);
+  const network = await privateNetwork(t);
+  const forgetful = { snapshotSlots: 2, retainBytes: 0 };
+  const cluster = await logs.openCluster((id) => ({ ...network.optionsOf(id), alpha: 2, ...(id === 1 && forgetful) }));
+  const client = await logs.connect(cluster[0], { endpoints: network.balancer.address });
+  await until(async () => {
+    await client.submit({ reject: {}, padding: new Uint8Array(1_000_000) }).catch(() => undefined);
+    return ((await cluster.find(({ id }) => id === 1)?.status())?.firstIndex ?? 0) > 1;
+  }, 'replica 1 to forget');
+  network.sendNewConnectionsTo(2);
+  t.match(await client.entries({ from: 1 }).next(), { value: { index: 1 } });
+});
+
 test('another cluster at the advertised addresses neither closes a client, nor gets its commands', async (t) => {
   const logs = new ClientLogs(t);
   const network = await privateNetwork(t);

@@ -21,6 +21,7 @@ import {
   encodeReturned,
   errorResponseOf,
   type RequestHandler,
+  STATUS_QUERY,
 } from '@kvd/protocol/machine';
 import {
   AcceptedConnection,
@@ -171,7 +172,7 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
   /** The client knows the timeout, and cancels the query then. */
   #query(requestId: number, request: ClientRequest<'query'>, respond: Respond): void {
     const { service } = this.host;
-    service.metrics.calls.query += 1;
+    if (request.name !== STATUS_QUERY) service.metrics.calls.query += 1;
     // A view would keep the whole message in memory.
     const args = Buffer.from(request.args);
     const end = (response: ClientResponse): void => {

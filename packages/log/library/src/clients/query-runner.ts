@@ -6,6 +6,7 @@ import { isPromise } from 'node:util/types';
 import { noRoomError } from '@kvd/host';
 import type { MachineReplica, ReadContext } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol';
+import { STATUS_QUERY } from '@kvd/protocol/machine';
 import { clearTimeout, performance, setImmediate, setTimeout } from '@kvd/socket';
 import type { CallbackFailures } from './callback-failures.js';
 import type { Caller, ClientsOptions, QueryContext } from './options.js';
@@ -45,7 +46,7 @@ export class QueryRunner {
   /** The call gets one result or one error, and never before this has returned. @throws KvdError KVD_UNAVAILABLE */
   run(call: QueryCall): RunningQuery {
     const running = new RunningQuery(call, this.failures);
-    const query = this.#queries.get(call.name);
+    const query = call.name === STATUS_QUERY ? this.#status : this.#queries.get(call.name);
     if (query === undefined) {
       const names = [...this.#queries.keys()].join(', ') || 'none';
       const message = `there is no query named ${JSON.stringify(call.name)}; valid names: ${names}`;
@@ -56,6 +57,12 @@ export class QueryRunner {
         .catch((error: unknown) => running.fail(error, false));
     return running;
   }
+
+  /** The answer to `client.status()`. Every client may ask, so it has nothing of the machine's state. */
+  readonly #status: Query = (_args, _caller, { index, version }) => {
+    const { id, clusterId, leader } = this.replica().status();
+    return { id, clusterId, leader, index, version };
+  };
 }
 
 export class RunningQuery {

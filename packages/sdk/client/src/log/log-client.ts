@@ -1,10 +1,11 @@
 /** The client of a `kvd/log` cluster: connectLog(), and the object that it returns. */
-import { checkOptionNames, type KvdError } from '@kvd/protocol';
+import { checkOptionNames, KvdError } from '@kvd/protocol';
 import {
   decodeValue,
   type EncodedEntry,
   encodeValue,
   QUERY_NAME_BYTES_MAX,
+  STATUS_QUERY,
   withIdCaveat,
 } from '@kvd/protocol/machine';
 import { requireRealTimers } from '@kvd/socket';
@@ -103,6 +104,20 @@ export interface UncertainLogClientEntry<Command = unknown>
   readonly rejected?: boolean;
 }
 
+/** What a log client's `status()` returns. */
+export interface LogClientStatus {
+  /** The id of the replica that has answered. */
+  readonly id: number;
+  /** The id of the cluster. A restore or a recovery makes a new one. */
+  readonly clusterId: string;
+  /** The leader's id, or 0 if that replica knows none. */
+  readonly leader: number;
+  /** The index of the last command. */
+  readonly index: number;
+  /** The version of `apply()` that is in effect. */
+  readonly version: number;
+}
+
 /**
  * Connects to a `kvd/log` cluster whose replicas were opened with the option `clients`. One endpoint is enough: the client
  * learns the members from it, prefers the leader, and fails over by itself. It keeps the process alive until it is closed.
@@ -183,6 +198,21 @@ export class LogClient<Command = unknown, Result = unknown> {
   }
 
   /**
+   * Reports the state of the log, such as the version that is in effect. It is linearizable, as a query is.
+   *
+   * @throws KvdError KVD_TIMEOUT: no replica with a quorum answered in time. KVD_NOT_FOUND: the replica runs release 0.11.0.
+   */
+  async status(options?: OperationOptions): Promise<LogClientStatus> {
+    if (options !== undefined) checkOptionNames('status()', options, ['timeoutMs', 'signal']);
+    try {
+      return await this.#call('queries', STATUS_QUERY, new Uint8Array(0), options);
+    } catch (error) {
+      if (!(error instanceof KvdError) || error.code !== 'KVD_NOT_FOUND') throw error;
+      throw new KvdError('KVD_NOT_FOUND', 'this replica reports no status: upgrade it to release 0.12.0');
+    }
+  }
+
+  /**
    * Yields what `log.entries()` does. It continues at another replica if its own fails or has lost its quorum, without a gap or
    * a repetition. A slow reader holds two pages of about 1 MiB, and delays nothing.
    *
@@ -211,14 +241,17 @@ export class LogClient<Command = unknown, Result = unknown> {
       signal,
     );
     let from = options.from ?? 0;
+    // A replica forgets where a reader ends if the reader pauses or moves.
+    const lastIndex = follow ? Number.POSITIVE_INFINITY : await this.#lastIndex(timeoutMs, signal);
     try {
       for (let next: Promise<Page<'read-entries'>> | null = follower.nextPage(from); next !== null;) {
         const { entries, isLast }: Page<'read-entries'> = await next;
         from = (entries.at(-1)?.index ?? from - 1) + 1;
         // The next page travels while the application works on this one.
-        next = isLast ? null : follower.nextPage(from);
+        next = isLast || from > lastIndex ? null : follower.nextPage(from);
         next?.catch(() => undefined);
         for (const entry of entries) {
+          if (entry.index > lastIndex) return;
           driver.checkOpen(signal);
           yield decodeEntry(entry);
         }
@@ -259,6 +292,17 @@ export class LogClient<Command = unknown, Result = unknown> {
   /** Calls `close()`, for `await using`. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  /** Infinity at a replica of release 0.11.0, which then decides where the reader ends. */
+  async #lastIndex(timeoutMs: number, signal: AbortSignal | undefined): Promise<number> {
+    try {
+      return (await this.status({ timeoutMs, ...(signal && { signal }) })).index;
+    } catch (error) {
+      if (!(error instanceof KvdError)) throw error;
+      if (error.code === 'KVD_NOT_FOUND') return Number.POSITIVE_INFINITY;
+      throw error.code === 'KVD_TIMEOUT' ? new KvdError('KVD_UNAVAILABLE', error.message) : error;
+    }
   }
 
   #call<T>(
