@@ -2,7 +2,7 @@
  * Sends the queries of a log's client. A query changes nothing, so it may be sent any number of times, and the first outcome
  * counts. It has no I/O, clock or timer.
  *
- * Rule C8: a query that a replica may be running goes to a second one only after half of its time, and to no third.
+ * Rule C10: a query that a replica may be running goes to a second one only after half of its time, and to no third.
  * Why: a slow query silences its replica as a crash does. If it followed each failover, it would block them all.
  */
 import type { ErrorCode } from '@kvd/protocol';
@@ -19,7 +19,7 @@ import {
 /** With the commands, that is less than a replica takes from one connection. */
 const IN_FLIGHT_MAX = 1_024;
 const IN_FLIGHT_BYTES_MAX = 1024 * 1024;
-/** The longest wait of rule C8. */
+/** The longest wait of rule C10. */
 const HEDGE_MS_MAX = 10_000;
 
 interface Attempt {
@@ -80,7 +80,7 @@ export class QuerySender<Link extends QueryChannel> {
     this.pump(nowMs);
   }
 
-  /** Sends the queries in flight on the active link too, as soon as rule C8 allows. */
+  /** Sends the queries in flight on the active link too, as soon as rule C10 allows. */
   resendAll(): void {
     for (const query of this.sent.values()) {
       query.retryAtMs = 0;
