@@ -1,4 +1,4 @@
-// npm run lint: checks lint rules, format, and the types of the tests. The build checks the types of the
+// npm run lint: checks lint rules, format, layers, and the types of the tests. The build checks the types of the
 // sources.
 import path from 'node:path';
 import { root, run } from './lib/run.mjs';
@@ -7,6 +7,7 @@ import { compiler, setupOrExit } from './setup.mjs';
 const checks = [
   ['node_modules/.bin/oxlint', '--type-aware', '--quiet'],
   ['node_modules/.bin/biome', 'format', '--colors=off'],
+  ['scripts/lint-layers.mjs'],
   [compiler, '-p', 'tsconfig.test.json'],
 ];
 

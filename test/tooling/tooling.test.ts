@@ -147,6 +147,21 @@ test('the cycle detector finds an import cycle', (t) => {
   t.end();
 });
 
+test('lint refuses a cycle between folders, also through a file at the top level', async (t) => {
+  const lint = (shared: string) => {
+    const source = t.testdir({
+      high: { 'a.ts': "import { b } from '../low/b.js';", 'c.ts': '' },
+      low: { 'b.ts': "import type { S } from '../shared.js';" },
+      'shared.ts': shared,
+    });
+    return spawnSync(process.execPath, [path.join(root, 'scripts/lint-layers.mjs'), source], {
+      encoding: 'utf8',
+    });
+  };
+  t.match(lint(''), { status: 0 });
+  t.match(lint("export * from './high/c.js';"), { status: 1, stderr: /shared.ts imports high\/c.ts/ });
+});
+
 for (const name of Object.keys(deterministic)) {
   test(`${name} uses no clock, timer, randomness or promise`, (t) => {
     t.strictSame(sourceFiles(name).flatMap(impuritiesOf), []);

@@ -5,7 +5,7 @@
 import type { Identity, Member, LogGap, ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
 import type { ClusterMs, MembersQuery } from '@kvd/protocol';
 import type { LogOptions } from './api.js';
-import type { RequestSummarizer } from './live-trace/step.js';
+import type { RequestSummarizer } from './step.js';
 import type { Done } from './ports.js';
 import type { OutstandingCounter, PendingRequest, ResponseSink } from './requests/pending-request.js';
 import type { Divergence } from './state/digest-voting.js';

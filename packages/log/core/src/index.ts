@@ -19,7 +19,7 @@ export * from './time/agreed-clock.js';
 export * from './time/clock-poller.js';
 export { Tracer } from './tracer.js';
 export * from './wire/peer-messages.js';
-export * from './live-trace/step.js';
+export * from './step.js';
 export { ApplyError, type ApplyFailure } from './state/apply-failure.js';
 export type { Divergence, StateDigest } from './state/digest-voting.js';
 export type { TrustEvent } from './state/state-trust.js';

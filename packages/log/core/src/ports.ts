@@ -22,7 +22,7 @@ import type { ClusterMs } from '@kvd/protocol';
 import type { Divergence, StateDigest } from './state/digest-voting.js';
 import type { LogEvent } from './log-events.js';
 import type { LeaderBallot } from './wire/batch.js';
-import type { SlotStage, Step } from './live-trace/step.js';
+import type { SlotStage, Step } from './step.js';
 
 /**
  * The longest delay of `Transport.sendDelayed()`. It is also the most that a write is held up when a follower that the

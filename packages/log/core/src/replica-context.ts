@@ -8,7 +8,7 @@
  */
 import type { Identity, PaxosNode } from '@kvd/paxos';
 import type { PaxosRole, LogOptions, LogPorts } from './api.js';
-import type { ClusterClock } from './leadership/cluster-clock.js';
+import type { ClusterClock } from './time/cluster-clock.js';
 import type { Term } from './leadership/term.js';
 import type { LogBuffers } from './log-buffers.js';
 import type { LogDriver } from './log/log-driver.js';

@@ -10,7 +10,7 @@ import {
 import { test } from 'tap';
 import type { LogStore } from '../src/index.js';
 import { CatchUpServer } from '../src/log/catch-up.js';
-import { ClusterClock } from '../src/leadership/cluster-clock.js';
+import { ClusterClock } from '../src/time/cluster-clock.js';
 import { LogDriver } from '../src/log/log-driver.js';
 import { LogWindow } from '../src/log/log-window.js';
 import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';

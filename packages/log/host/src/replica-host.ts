@@ -9,7 +9,7 @@ import type { Repair } from '@kvd/log-directory';
 import { asStoreError } from '@kvd/storage';
 import type { DuplicateIncarnationReport, PeerMesh } from '@kvd/transport';
 import { LogMetrics, type StorePart } from './metrics/log-metrics.js';
-import { createMesh, type MeshPorts } from './network/create-mesh.js';
+import { createMesh, type MeshPorts } from './create-mesh.js';
 import type { HostOptions } from './options/host-options.js';
 import { DirectoryMarkers, type DirectoryMarkersPorts } from './storage/directory-markers.js';
 import { DiskSpaceMonitor, freeBytes } from './storage/disk-space.js';

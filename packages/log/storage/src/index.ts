@@ -98,7 +98,7 @@ export {
   type LoadedLog,
   loadLog,
   lostTailError,
-} from './log/log-loader.js';
+} from './wal/log-loader.js';
 export {
   entriesFrom,
   entryKey,
@@ -114,12 +114,12 @@ export {
   decodeSealedRecord,
   recordsAfter,
   sealedKey,
-} from './log/log-records.js';
-export { LogDatabase } from './log/log-database.js';
+} from './records/log-records.js';
+export { LogDatabase } from './wal/log-database.js';
 export { OrderedLogStore } from './log/log-store.js';
 export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';
 export { FileReader } from './file-reader.js';
-export { contiguousThrough, isInGap, nextSlot } from './log/gaps.js';
+export { contiguousThrough, isInGap, nextSlot } from './records/gaps.js';
 export { DISK_WAL_LIMITS, DiskWalFiles, segmentFileName } from './wal/disk-wal-files.js';
 export { type SalvagedLog, salvageLog } from './log/salvage-log.js';
 export { scanLog } from './log/scan.js';

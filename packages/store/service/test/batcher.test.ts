@@ -3,7 +3,7 @@ import type { Response } from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { PendingRequest } from '@kvd/log-core';
 import { Batcher } from '../../../log/core/src/requests/batcher.js';
-import { ClusterClock } from '../../../log/core/src/leadership/cluster-clock.js';
+import { ClusterClock } from '../../../log/core/src/time/cluster-clock.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
 import { FairWriteQueue } from '../src/flow-control/fair-write-queue.js';
 import { KvRequest } from '../src/requests/kv-request.js';

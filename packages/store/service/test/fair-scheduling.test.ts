@@ -10,7 +10,7 @@ import {
 } from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { PendingRequest } from '@kvd/log-core';
-import { ClusterClock } from '../../../log/core/src/leadership/cluster-clock.js';
+import { ClusterClock } from '../../../log/core/src/time/cluster-clock.js';
 import type { KvStateMachine } from '../src/ports.js';
 import { Batcher } from '../../../log/core/src/requests/batcher.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';

@@ -21,7 +21,7 @@ import {
 import type { Recorder } from '../ports.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { decodeBatch } from '../wire/batch.js';
-import type { CampaignKind, RequestName, Step, RequestSummarizer } from './step.js';
+import type { CampaignKind, RequestName, Step, RequestSummarizer } from '../step.js';
 import { VoteTracker } from './vote-tracker.js';
 
 interface Proposal {

@@ -46,7 +46,7 @@ import type { MessageOf, ProgressReport } from '../wire/peer-messages.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { readmitted, type ChangePlan, planChange } from './change-planner.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
-import { LeaderPreference } from '../sites/leader-preference.js';
+import { LeaderPreference } from './leader-preference.js';
 import { planFinalization, planLeaderPreference } from './settings-planner.js';
 import { WitnessGuard } from './witness-guard.js';
 import { referralFor, referralIn } from './referrals.js';

@@ -8,7 +8,7 @@
 import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
 import { Fifo, hasCapacityFor, type MsgpackWriter } from '@kvd/protocol';
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
-import type { ClusterClock } from '../leadership/cluster-clock.js';
+import type { ClusterClock } from '../time/cluster-clock.js';
 import type { PendingRequest } from './pending-request.js';
 import type { WriteQueue, WriteScheduler } from './scheduler.js';
 

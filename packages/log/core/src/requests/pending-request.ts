@@ -26,7 +26,7 @@ import {
   outcomeOf,
 } from '@kvd/protocol';
 import type { ReplicaId } from '@kvd/paxos';
-import type { TracedRequest } from '../live-trace/step.js';
+import type { TracedRequest } from '../step.js';
 
 /** Receives the responses to requests, at most one for each requestId. */
 export interface ResponseSink<Response extends LogResponse = LogResponse> {

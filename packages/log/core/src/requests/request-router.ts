@@ -11,13 +11,11 @@ import { type ErrorCode, type LogResponse, isErrorResponse, isMembersRequest } f
 import { Batcher } from './batcher.js';
 import { DeferredResponses } from './deferred-responses.js';
 import { type ForwardingDependencies, RequestForwarder } from './request-forwarder.js';
-import type { RequestSummarizer } from '../live-trace/step.js';
-import type { MembershipManager } from '../membership/membership.js';
+import type { RequestSummarizer } from '../step.js';
 import type { OutstandingCounter, PendingRequest, ResponseSink } from './pending-request.js';
 import { ReadRoundQueue } from './read-round-queue.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { ServingStatus } from '../serving-status.js';
-import type { SiteTracker } from '../sites/site-tracker.js';
 import type { StateMachine } from '../ports.js';
 
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
@@ -27,8 +25,8 @@ const SWEEP_TICKS = 5;
 export interface RequestRouterDependencies
   extends ForwardingDependencies,
     Pick<ReplicaContext, 'ports' | 'node' | 'clock' | 'versions' | 'buffers'> {
-  readonly sites: SiteTracker;
-  readonly membership: Pick<MembershipManager, 'wantsProposalPause'>;
+  readonly sites: { readonly isQuorumDistant: boolean };
+  readonly membership: { readonly wantsProposalPause: boolean };
   readonly serving: ServingStatus;
   /** Runs the main loop. */
   readonly drain: () => void;

@@ -16,7 +16,7 @@ import { KvdError, messageOf } from '@kvd/protocol';
 import type { LogOptions, LogPorts } from '../api.js';
 import { GapGuard } from '../log/gap-guard.js';
 import type { LogRepairer } from '../log/log-repairer.js';
-import { LogKeeper } from '../log/log-keeper.js';
+import { LogKeeper } from './log-keeper.js';
 import type { LogDriver } from '../log/log-driver.js';
 import { LogWindow } from '../log/log-window.js';
 import { Retention } from '../log/retention.js';

@@ -10,8 +10,7 @@ import type { IncomingMessage } from 'node:http';
 import { isIPv4 } from 'node:net';
 import { hostname } from 'node:os';
 import { TLSSocket } from 'node:tls';
-import { parseAddress } from '../options/addresses.js';
-import type { HostOptions } from '../options/host-options.js';
+import { type HostPort, parseAddress } from '../addresses.js';
 
 /**
  * The paths that a program may call by any host name. Probes and metrics reveal no keys or values, and a supervisor
@@ -47,7 +46,7 @@ export function isFromBrowser({ origin, site }: RequestSource): boolean {
 /** The names by which the replica that advertises `address` may be called, normalized by hostIn(). */
 export function ownHostNames(
   address: string,
-  { listen, allowHosts }: Pick<HostOptions, 'listen' | 'allowHosts'>,
+  { listen, allowHosts }: { readonly listen: HostPort | null; readonly allowHosts: readonly string[] },
 ): ReadonlySet<string> {
   const hosts = [parseAddress(address).host, listen?.host ?? '', hostname(), ...allowHosts];
   return new Set(hosts.flatMap((host) => hostIn(host) ?? []));

@@ -1,7 +1,7 @@
 /** Binds a replica's port, retrying transient errors and reporting why binding failed. */
 import { sleep } from '@kvd/socket';
 import { badUsage, StartError } from '../start-error.js';
-import { formatAddress, type HostPort } from '../options/addresses.js';
+import { formatAddress, type HostPort } from '../addresses.js';
 import type { HostTrace } from '../warn.js';
 import type { ProtectedMode } from './protected-mode.js';
 

@@ -8,7 +8,7 @@ import { errorMessage, initialIdsAndRoles, matchesMembers } from '@kvd/protocol'
 import type { Trace } from '@kvd/log-core';
 import type { Service } from '@kvd/log-directory';
 import { performance } from '@kvd/socket';
-import { formatPeers, type InitialMember, type PeerAddress } from '../options/addresses.js';
+import { formatPeers, type InitialMember, type PeerAddress } from '../addresses.js';
 import type { Certificates } from '../tls/certificates.js';
 import { type HttpGetResponse, httpGet, NoTlsError } from './http-get.js';
 import { StartError } from '../start-error.js';

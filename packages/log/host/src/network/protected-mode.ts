@@ -13,7 +13,7 @@ import type { Server, Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { certifiedNameOf } from '@kvd/protocol';
 import { isLoopback, peerCertificateOf } from '@kvd/socket';
-import { formatAddress, type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
+import { formatAddress, type HostPort, NO_ADDRESS, parseAddress } from '../addresses.js';
 import type { HostOptions } from '../options/host-options.js';
 import { badUsage, StartError } from '../start-error.js';
 import type { Certificates } from '../tls/certificates.js';

@@ -2,12 +2,12 @@
 import { normalize } from 'node:path';
 import { badUsage } from '../start-error.js';
 import type { TlsSettings } from '../tls/tls-settings.js';
-import { formatAddress, type HostPort, isWildcard, unreachableReasonOf } from './addresses.js';
+import { formatAddress, type HostPort, isWildcard, unreachableReasonOf } from '../addresses.js';
 import { BOOTSTRAP_OPTIONS, type HostOptions } from './host-options.js';
 import { checkCombinations } from './option-checks.js';
 import { required, type ValuesOf, type OptionSources } from './option-values.js';
 import type { HOST_OPTION_TABLE } from './host-option-table.js';
-import { asFlag, type OptionNamer } from './option-names.js';
+import { asFlag, type OptionNamer } from '../option-names.js';
 
 type OptionValues = ValuesOf<typeof HOST_OPTION_TABLE>;
 

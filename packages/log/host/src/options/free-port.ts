@@ -1,7 +1,7 @@
 /** Resolves port 0 in the replica's own address to a free port. This happens before the options are parsed. */
 import { once } from 'node:events';
 import { createServer } from 'node:net';
-import { listen } from '../network/listen.js';
+import { listen } from '../listen.js';
 
 /** The options that name the replica's own address. */
 const OWN_ADDRESS = ['listen', 'advertise'] as const;

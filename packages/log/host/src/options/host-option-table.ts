@@ -9,7 +9,7 @@ import {
   parsePeers,
   REPLICA_ID_MAX,
   unreachableReasonOf,
-} from './addresses.js';
+} from '../addresses.js';
 import { parseHostName } from '../http/web-pages.js';
 import { parseClientNames } from '../tls/client-names.js';
 import { parsePeerNames } from '../tls/peer-names.js';

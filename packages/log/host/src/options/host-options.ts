@@ -1,8 +1,8 @@
 /** The options that kvd and kvd/log share, after parsing and validation, with the defaults applied. */
 import type { TlsSettings } from '../tls/tls-settings.js';
-import type { InitialMember, HostPort, PeerAddress } from './addresses.js';
+import type { InitialMember, HostPort, PeerAddress } from '../addresses.js';
 import type { LOG_LEVELS } from './host-option-table.js';
-import type { OptionNamer } from './option-names.js';
+import type { OptionNamer } from '../option-names.js';
 
 export interface HostOptions {
   /** Names an option in a message. */

@@ -1,7 +1,7 @@
 /** Validates the command-line options of kvd that depend on each other. Every error is a StartError. */
 import { whyInvalid } from '@kvd/paxos';
 import { badUsage } from '../start-error.js';
-import { formatPeers, formatAddress, type InitialMember } from './addresses.js';
+import { formatPeers, formatAddress, type InitialMember } from '../addresses.js';
 import type { HostOptions } from './host-options.js';
 
 /** `alpha` is the delay, in slots, after which a membership change takes effect. It limits the slots in flight. */

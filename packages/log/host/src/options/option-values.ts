@@ -4,7 +4,7 @@ import { isPemText } from '../tls/pem-files.js';
 import { withFreePort } from './free-port.js';
 import type { OptionSpec } from './option-spec.js';
 import * as v from 'valibot';
-import { asFlag, type OptionNamer } from './option-names.js';
+import { asFlag, type OptionNamer } from '../option-names.js';
 
 /** A raw option value, and where it came from, for error messages. */
 export interface OptionSource {

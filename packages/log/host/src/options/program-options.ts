@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { isUint8Array } from 'node:util/types';
 import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/log-directory';
 import { closestName } from '@kvd/protocol';
-import { isWildcard, NO_ADDRESS, parseAddress } from '../options/addresses.js';
+import { isWildcard, NO_ADDRESS, parseAddress } from '../addresses.js';
 import { expandHome } from '../options/home-path.js';
 import { badUsage, type StartError } from '../start-error.js';
 import { isPemText } from '../tls/pem-files.js';
@@ -14,7 +14,7 @@ import { HOST_OPTION_TABLE } from './host-option-table.js';
 import { type OptionSources, type OptionTable, parseValue } from './option-values.js';
 import type { OptionSpec } from './option-spec.js';
 import path from 'node:path';
-import { asProperty } from './option-names.js';
+import { asProperty } from '../option-names.js';
 
 /** A function that takes options. */
 export interface OptionTaker {

@@ -9,9 +9,9 @@
  *    might each of those, as when one backup was restored on every machine.
  */
 import { badUsage } from '../start-error.js';
-import type { PeerAddress } from './addresses.js';
+import type { PeerAddress } from '../addresses.js';
 import type { HostOptions } from './host-options.js';
-import { formatOptions } from './option-names.js';
+import { formatOptions } from '../option-names.js';
 
 export interface StoredMembership {
   /** This replica's advertised address. */

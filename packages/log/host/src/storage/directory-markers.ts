@@ -8,7 +8,7 @@ import { DirectoryError } from '@kvd/storage';
 import type { DiscoveredCluster } from '../network/discovery.js';
 import { type FailureKind } from '../start-error.js';
 import type { HostOptions } from '../options/host-options.js';
-import { formatOptions } from '../options/option-names.js';
+import { formatOptions } from '../option-names.js';
 
 export interface DirectoryMarkersPorts {
   status(): Pick<LogStatus, 'id' | 'address' | 'clusterId'>;

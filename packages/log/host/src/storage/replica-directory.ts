@@ -24,9 +24,9 @@ import {
   queryAll,
   type Asker,
 } from '../network/discovery.js';
-import { formatPeers, NO_ADDRESS, parseAddress, parsePeers, type PeerAddress } from '../options/addresses.js';
+import { formatPeers, NO_ADDRESS, parseAddress, parsePeers, type PeerAddress } from '../addresses.js';
 import type { HostOptions } from '../options/host-options.js';
-import { formatOptions } from '../options/option-names.js';
+import { formatOptions } from '../option-names.js';
 import { connectableAddressOf } from '../options/derive-options.js';
 import { refuseSecondCluster } from '../options/second-cluster.js';
 import { type FailureKind, StartError } from '../start-error.js';

@@ -10,7 +10,7 @@ import type { Trace } from '@kvd/log-core';
 import { clearInterval, peerCertificateOf, setInterval } from '@kvd/socket';
 import type { PeerTls } from '@kvd/transport';
 import { warnAndPrint } from '../warn.js';
-import { parseAddress } from '../options/addresses.js';
+import { parseAddress } from '../addresses.js';
 import { badUsage } from '../start-error.js';
 import { CertifiedConnections } from './certified-connections.js';
 import { identifyClient } from './client-names.js';
@@ -27,7 +27,7 @@ import { hasPeerName } from './peer-names.js';
 import { PEM_PARTS, pemSourceName, readPem, readPemSync } from './pem-files.js';
 import type { Revocations } from './revocations.js';
 import type { TlsReport, TlsSettings } from './tls-settings.js';
-import { asFlag } from '../options/option-names.js';
+import { asFlag } from '../option-names.js';
 
 /**
  * How often the files are read. They may be partially written, so they are used only when two consecutive reads match.

@@ -5,7 +5,7 @@
 import { certificatesIn, isForClients, isForServers, matchesHost, namesHost } from '@kvd/protocol';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { pemSourceName } from './pem-files.js';
-import type { OptionNamer } from '../options/option-names.js';
+import type { OptionNamer } from '../option-names.js';
 
 /** The options --tls-cert, --tls-key, --tls-ca and --tls-crl. Each is the path of a PEM file, or PEM text, so none may be logged. */
 export interface TlsPaths {

@@ -6,7 +6,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { fsErrorReason } from '@kvd/protocol';
-import type { OptionNamer } from '../options/option-names.js';
+import type { OptionNamer } from '../option-names.js';
 
 export const PEM_PARTS = ['cert', 'key', 'ca'] as const;
 type PemPart = (typeof PEM_PARTS)[number] | 'crl';

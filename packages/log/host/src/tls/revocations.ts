@@ -2,7 +2,7 @@
 import { AsnConvert } from '@peculiar/asn1-schema';
 import { CertificateList } from '@peculiar/asn1-x509';
 import { verify, type X509Certificate } from 'node:crypto';
-import type { OptionNamer } from '../options/option-names.js';
+import type { OptionNamer } from '../option-names.js';
 
 export interface Revocations {
   /** When the next list is due, or Infinity if no list specifies that. */

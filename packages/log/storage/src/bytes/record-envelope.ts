@@ -4,7 +4,7 @@
  *
  *     version (1 byte) | CRC-32 (4) | number of the commit record it was written with (8) | body
  *
- * The log numbers its database batches 1, 2, 3, …, and stores a commit record with each (log/commit-series.ts).
+ * The log numbers its database batches 1, 2, 3, …, and stores a commit record with each (records/commit-series.ts).
  * So the commit number tells which batch stored the record. The CRC covers the key, the commit number and the body, so
  * it also detects a record stored under the wrong key.
  */

@@ -3,7 +3,13 @@ import type { Done } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import type { OrderedStore, Pair } from '../database/ordered-store.js';
 import { isDamage } from '../errors.js';
-import { decodeEntryRecord, entryKey, isPointer, keyNumber, type StoredEntry } from './log-records.js';
+import {
+  decodeEntryRecord,
+  entryKey,
+  isPointer,
+  keyNumber,
+  type StoredEntry,
+} from '../records/log-records.js';
 
 const PAIRS_PER_READ = 64;
 

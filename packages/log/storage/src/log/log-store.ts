@@ -27,9 +27,9 @@ import type { WalFiles } from '../wal/wal-files.js';
 import { WriteAheadLog } from '../wal/write-ahead-log.js';
 import type { AckFile } from './ack-file.js';
 import type { EntryQuery } from './collect-entries.js';
-import { LogDatabase } from './log-database.js';
-import { type LoadedLog, loadLog, lostTailError } from './log-loader.js';
-import { entriesFrom, entryKey } from './log-records.js';
+import { LogDatabase } from '../wal/log-database.js';
+import { type LoadedLog, loadLog, lostTailError } from '../wal/log-loader.js';
+import { entriesFrom, entryKey } from '../records/log-records.js';
 import { scanLog } from './scan.js';
 
 export interface LogStoreDependencies {

@@ -42,7 +42,7 @@ import {
   sealedKey,
   type StoredEntry,
   type StoredLogHead,
-} from './log-records.js';
+} from '../records/log-records.js';
 
 export interface SalvagedLog {
   readonly identity: Identity | null;

@@ -6,10 +6,10 @@ import type { OrderedStore } from '../database/ordered-store.js';
 import { readEntries, readIndex } from '../wal/entry-runs.js';
 import type { WalFiles } from '../wal/wal-files.js';
 import { collectEntries, type EntryQuery } from './collect-entries.js';
-import type { CommitSeries } from './commit-series.js';
-import { contiguousThrough, isInGap, nextSlot } from './gaps.js';
-import type { SealedSegment, StoredEntry } from './log-records.js';
-import type { SealedTable } from './sealed-table.js';
+import type { CommitSeries } from '../records/commit-series.js';
+import { contiguousThrough, isInGap, nextSlot } from '../records/gaps.js';
+import type { SealedSegment, StoredEntry } from '../records/log-records.js';
+import type { SealedTable } from '../records/sealed-table.js';
 
 /** The most rows of an index that one page reads. */
 const ROWS_MAX = 4096;

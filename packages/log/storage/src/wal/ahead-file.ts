@@ -11,7 +11,7 @@ import { asBuffer, readU53, U53_BYTES } from '../bytes/bytes.js';
 import { decodeRecord, verifyChecksum } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';
 import { asStoreError, damaged } from '../errors.js';
-import { readHead } from '../log/log-loader.js';
+import { readHead } from './log-loader.js';
 import type { WalFiles } from './wal-files.js';
 
 const SECTOR_BYTES = 512;

@@ -3,7 +3,12 @@ import type { DamagedSlot, ReadSource, ScannedPage } from '@kvd/log-core';
 import type { SlotEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, wait } from '../coroutines.js';
 import { isDamage } from '../errors.js';
-import { type EntryPointer, isPointer, type SealedSegment, type StoredEntry } from '../log/log-records.js';
+import {
+  type EntryPointer,
+  isPointer,
+  type SealedSegment,
+  type StoredEntry,
+} from '../records/log-records.js';
 import { decodeRows, rangeOfRows } from './sealed-index.js';
 import { checkedEntryAt } from './segment-format.js';
 import { type ByteRange, MissingSegmentError, type WalFiles } from './wal-files.js';

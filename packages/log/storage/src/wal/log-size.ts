@@ -1,6 +1,6 @@
 /** Measures the log by the sizes of its segments, for a retention that is limited in bytes. */
 import type { Slot } from '@kvd/paxos';
-import type { LogDatabase } from '../log/log-database.js';
+import type { LogDatabase } from './log-database.js';
 import { ROW_BYTES } from './sealed-index.js';
 import type { WalFiles } from './wal-files.js';
 

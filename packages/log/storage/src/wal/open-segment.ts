@@ -1,6 +1,6 @@
 /** A segment that this process has begun, and where in it the next frame goes. No I/O. */
 import type { Persist, Slot, WriteNumber } from '@kvd/paxos';
-import type { EntryPointer, WalPosition } from '../log/log-records.js';
+import type { EntryPointer, WalPosition } from '../records/log-records.js';
 import { encodeFrame, FIRST_FRAME_OFFSET } from './segment-format.js';
 import type { SegmentNumber, SegmentWrite, WalLimits } from './wal-files.js';
 

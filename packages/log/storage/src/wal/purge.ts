@@ -8,14 +8,14 @@
  */
 import { type Coroutine, eachPair, wait } from '../coroutines.js';
 import { damaged, isDamage } from '../errors.js';
-import type { LogDatabase } from '../log/log-database.js';
+import type { LogDatabase } from './log-database.js';
 import {
   decodeEntryRecord,
   type EntryPointer,
   entriesFrom,
   isPointer,
   recordsAfter,
-} from '../log/log-records.js';
+} from '../records/log-records.js';
 import { readIndex } from './entry-runs.js';
 import { FIRST_FRAME_OFFSET, framesIn, saltOf } from './segment-format.js';
 import type { ByteRange, SegmentNumber, WalFiles } from './wal-files.js';

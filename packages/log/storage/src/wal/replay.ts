@@ -10,15 +10,15 @@ import type { Done } from '@kvd/log-core';
 import type { WriteNumber } from '@kvd/paxos';
 import type { OrderedStore } from '../database/ordered-store.js';
 import { asStoreError, damaged, isDamage } from '../errors.js';
-import { LogDatabase } from '../log/log-database.js';
-import { loadLog, readHead } from '../log/log-loader.js';
+import { LogDatabase } from './log-database.js';
+import { loadLog, readHead } from './log-loader.js';
 import {
   type LogUpdate,
   lastWriteOf,
   type StoredLogHead,
   type WalCheckpoint,
   type WalPosition,
-} from '../log/log-records.js';
+} from '../records/log-records.js';
 import { readEntriesSync } from './entry-runs.js';
 import { migrateAheadFile } from './ahead-file.js';
 import {

@@ -8,7 +8,7 @@
  */
 import type { Slot } from '@kvd/paxos';
 import { crc32Of } from '../bytes/crc32.js';
-import type { EntryPointer, SealedSegment } from '../log/log-records.js';
+import type { EntryPointer, SealedSegment } from '../records/log-records.js';
 import type { ByteRange } from './wal-files.js';
 
 export const ROW_BYTES = 20;

@@ -4,9 +4,9 @@
  */
 import type { SlotEntry, Slot } from '@kvd/paxos';
 import type { Coroutine } from '../coroutines.js';
-import { isInGap } from '../log/gaps.js';
-import type { LogDatabase } from '../log/log-database.js';
-import { recordsAfter, type SealedSegment } from '../log/log-records.js';
+import { isInGap } from '../records/gaps.js';
+import type { LogDatabase } from './log-database.js';
+import { recordsAfter, type SealedSegment } from '../records/log-records.js';
 import type { BackgroundQueue } from './background-queue.js';
 import { rewriteSegment, sealSegment } from './sealing.js';
 import type { SegmentManager } from './segment-manager.js';

@@ -9,9 +9,9 @@ import type { SlotEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, nextPairs, wait, withReaders } from '../coroutines.js';
 import type { Pair, RangeReader } from '../database/ordered-store.js';
 import { damaged, StoreError } from '../errors.js';
-import { contiguousThrough } from '../log/gaps.js';
-import type { LogDatabase } from '../log/log-database.js';
-import { checkedEntry } from '../log/log-loader.js';
+import { contiguousThrough } from '../records/gaps.js';
+import type { LogDatabase } from './log-database.js';
+import { checkedEntry } from './log-loader.js';
 import {
   type EntryPointer,
   entryKey,
@@ -19,7 +19,7 @@ import {
   recordsAfter,
   type SealedSegment,
   type StoredEntry,
-} from '../log/log-records.js';
+} from '../records/log-records.js';
 import { readEntries, readIndex } from './entry-runs.js';
 import { encodeIndex, pointerToNothing } from './sealed-index.js';
 import { encodeEntry, FIRST_FRAME_OFFSET } from './segment-format.js';

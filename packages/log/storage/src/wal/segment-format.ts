@@ -22,7 +22,7 @@ import { decodeAs, encodeAs, MsgpackReader, optional, record, uint } from '@kvd/
 import { readU53, U53_BYTES, writeU32, writeU53 } from '../bytes/bytes.js';
 import { combineCrc32, crc32Of } from '../bytes/crc32.js';
 import { damaged } from '../errors.js';
-import type { EntryPointer, LogUpdate, WalPosition } from '../log/log-records.js';
+import type { EntryPointer, LogUpdate, WalPosition } from '../records/log-records.js';
 import type { SegmentNumber } from './wal-files.js';
 
 export const SECTOR_BYTES = 512;

@@ -10,8 +10,8 @@
 import type { Slot, WriteNumber } from '@kvd/paxos';
 import { type Coroutine, failureOf, wait } from '../coroutines.js';
 import { isDamage, StoreError } from '../errors.js';
-import type { LogDatabase } from '../log/log-database.js';
-import { type DatabaseUpdate, recordsAfter, type WalPosition } from '../log/log-records.js';
+import type { LogDatabase } from './log-database.js';
+import { type DatabaseUpdate, recordsAfter, type WalPosition } from '../records/log-records.js';
 import type { BackgroundQueue } from './background-queue.js';
 import { OpenSegment } from './open-segment.js';
 import { encodeSegmentHeader, SALT_BYTES } from './segment-format.js';

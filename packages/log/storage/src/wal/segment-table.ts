@@ -1,6 +1,6 @@
 /** The segments of the write-ahead log that are not sealed, and the highest slot in each. It decides when one is no longer needed. */
 import type { Slot } from '@kvd/paxos';
-import type { EntryPointer, WalCheckpoint } from '../log/log-records.js';
+import type { EntryPointer, WalCheckpoint } from '../records/log-records.js';
 import type { SegmentNumber } from './wal-files.js';
 
 export class SegmentTable {

@@ -1,6 +1,6 @@
 /** The writes of the write-ahead log since a checkpoint, merged into the one update that the database needs for them. */
 import type { Ballot, ConfigurationAt, Slot } from '@kvd/paxos';
-import type { LogUpdate, StoredEntry } from '../log/log-records.js';
+import type { LogUpdate, StoredEntry } from '../records/log-records.js';
 
 export class WalTail {
   readonly entries = new Map<Slot, StoredEntry>();

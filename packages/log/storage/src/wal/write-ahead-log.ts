@@ -12,8 +12,8 @@
 import type { Done } from '@kvd/log-core';
 import type { SlotEntry, WriteNumber, Persist, Slot } from '@kvd/paxos';
 import { type Coroutine, run, wait } from '../coroutines.js';
-import type { LogDatabase } from '../log/log-database.js';
-import type { DatabaseUpdate, StoredEntry } from '../log/log-records.js';
+import type { LogDatabase } from './log-database.js';
+import type { DatabaseUpdate, StoredEntry } from '../records/log-records.js';
 import { BackgroundQueue } from './background-queue.js';
 import type { OpenSegment } from './open-segment.js';
 import { purgeSegment } from './purge.js';

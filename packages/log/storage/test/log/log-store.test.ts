@@ -9,9 +9,9 @@ import type { KeyRange, OrderedStore } from '../../src/database/ordered-store.js
 import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import { OrderedLogStore } from '../../src/log/log-store.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
-import { initialLogOps, emptyLog, type LoadedLog, loadLog } from '../../src/log/log-loader.js';
+import { initialLogOps, emptyLog, type LoadedLog, loadLog } from '../../src/wal/log-loader.js';
 import { MemoryWalFiles } from '../../src/wal/memory-wal-files.js';
-import { entryKey, commitKey } from '../../src/log/log-records.js';
+import { entryKey, commitKey } from '../../src/records/log-records.js';
 import { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from '../../src/log/ack-file.js';
 import {
   BALLOT,

@@ -10,7 +10,7 @@ import { seededRandom, testSeeds } from '../../../../../test/support/random.js';
 import { call, entry, persist } from '../../../../store/state/test/helpers.js';
 import { numberKey } from '../../src/bytes/bytes.js';
 import { ALL_KEYS } from '../../src/database/ordered-store.js';
-import type { WalPosition } from '../../src/log/log-records.js';
+import type { WalPosition } from '../../src/records/log-records.js';
 import { segmentFileName } from '../../src/wal/disk-wal-files.js';
 import { MemoryWalFiles } from '../../src/wal/memory-wal-files.js';
 import type { OpenSegment } from '../../src/wal/open-segment.js';

@@ -6,7 +6,7 @@ import { MemoryDisk, openDirectory, type OpenedDirectory, openMemoryDirectory } 
 import { checksumOfValue, type ScannedPage } from '@kvd/log-core';
 import type { SlotEntry } from '@kvd/paxos';
 import { damaged as damage } from '../../src/errors.js';
-import { commitKey, type SealedSegment } from '../../src/log/log-records.js';
+import { commitKey, type SealedSegment } from '../../src/records/log-records.js';
 import { salvageLog } from '../../src/log/salvage-log.js';
 import { ROW_BYTES } from '../../src/wal/sealed-index.js';
 import { DISK_WAL_LIMITS, DiskWalFiles, segmentFileName } from '../../src/wal/disk-wal-files.js';

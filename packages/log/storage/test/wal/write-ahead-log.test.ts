@@ -17,7 +17,7 @@ import { openRecovery } from '@kvd/recovery';
 import { salvageLog } from '../../src/log/salvage-log.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { formatAckFile } from '../../src/log/ack-file.js';
-import { HEAD_KEY } from '../../src/log/log-records.js';
+import { HEAD_KEY } from '../../src/records/log-records.js';
 import { DiskWalFiles, segmentFileName } from '../../src/wal/disk-wal-files.js';
 import { readFrames } from '../../src/wal/replay.js';
 import { encodeFrame, SECTOR_BYTES } from '../../src/wal/segment-format.js';

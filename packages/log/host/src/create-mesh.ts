@@ -4,11 +4,11 @@
  */
 import type { ReplicatedLog, TransportHandler } from '@kvd/log-core';
 import { DEFAULT_PEER_LIMITS, PeerMesh, type PeerMeshOptions } from '@kvd/transport';
-import { startupPeersOf, type ReplicaDirectory } from '../storage/replica-directory.js';
-import type { HostOptions } from '../options/host-options.js';
-import { type DuplicateIdDetectorPorts, watchForDuplicateId } from './duplicate-id-detector.js';
-import { RivalClusterDetector, type RivalClusterDetectorPorts } from './rival-cluster-detector.js';
-import { SERVICE_PATHS } from './services.js';
+import { startupPeersOf, type ReplicaDirectory } from './storage/replica-directory.js';
+import type { HostOptions } from './options/host-options.js';
+import { type DuplicateIdDetectorPorts, watchForDuplicateId } from './network/duplicate-id-detector.js';
+import { RivalClusterDetector, type RivalClusterDetectorPorts } from './network/rival-cluster-detector.js';
+import { SERVICE_PATHS } from './network/services.js';
 
 export interface MeshPorts
   extends Omit<RivalClusterDetectorPorts, 'status'>,

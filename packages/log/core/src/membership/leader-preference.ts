@@ -13,10 +13,10 @@
  * or the preference is set again.
  */
 import type { Identity, Incarnation, Member, ReplicaId } from '@kvd/paxos';
-import type { MembershipDependencies } from '../membership/dependencies.js';
-import type { ProgressTracker } from '../membership/progress-tracker.js';
-import { HoldDown, LEADER_HOLD_DOWN_MS } from './hold-down.js';
-import { isSlower, reachesQuorums } from './leader-eligibility.js';
+import type { MembershipDependencies } from './dependencies.js';
+import type { ProgressTracker } from './progress-tracker.js';
+import { HoldDown, LEADER_HOLD_DOWN_MS } from '../sites/hold-down.js';
+import { isSlower, reachesQuorums } from '../sites/leader-eligibility.js';
 
 /** An announced manual transfer pins the receiver if it becomes leader within this many election timeouts. */
 const MANUAL_TRANSFER_ELECTIONS = 5;

@@ -49,10 +49,10 @@ import {
   type StoredEntry,
   type StoredLogHead,
   type WalCheckpoint,
-} from './log-records.js';
-import type { CommitSeries } from './commit-series.js';
-import { isInGap, nextSlot } from './gaps.js';
-import type { SealedTable } from './sealed-table.js';
+} from '../records/log-records.js';
+import type { CommitSeries } from '../records/commit-series.js';
+import { isInGap, nextSlot } from '../records/gaps.js';
+import type { SealedTable } from '../records/sealed-table.js';
 
 /**
  * The identity and configurations are rewritten if they keep the oldest commit record alive for more writes than this.

@@ -5,11 +5,11 @@
 import type { ConfigurationAt, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
 import type { MembershipManager } from '../membership/membership.js';
 import type { ReplicaContext } from '../replica-context.js';
-import type { Applier } from '../state/applier.js';
-import type { TrustKeeper } from '../state/trust-keeper.js';
-import type { LogRepairer } from './log-repairer.js';
-import { LogTruncator, MARK_HISTORY_MS } from './log-truncator.js';
-import type { Retention } from './retention.js';
+import type { Applier } from './applier.js';
+import type { TrustKeeper } from './trust-keeper.js';
+import type { LogRepairer } from '../log/log-repairer.js';
+import { LogTruncator, MARK_HISTORY_MS } from '../log/log-truncator.js';
+import type { Retention } from '../log/retention.js';
 
 export interface LogKeeperDependencies
   extends Pick<

@@ -24,8 +24,8 @@ import {
 import type { Done } from '@kvd/log-core';
 import { forEachPair, type OrderedStore, type Pair, type StoreOp } from '../database/ordered-store.js';
 import { asStoreError, damaged } from '../errors.js';
-import { readEntriesSync } from '../wal/entry-runs.js';
-import type { WalFiles } from '../wal/wal-files.js';
+import { readEntriesSync } from './entry-runs.js';
+import type { WalFiles } from './wal-files.js';
 import {
   CONFIGURATIONS_KEY,
   entriesFrom,
@@ -50,10 +50,10 @@ import {
   decodeSealedRecord,
   recordsAfter,
   sealedKey,
-} from './log-records.js';
-import { CommitSeries } from './commit-series.js';
-import { isInGap, nextSlot } from './gaps.js';
-import { SealedTable } from './sealed-table.js';
+} from '../records/log-records.js';
+import { CommitSeries } from '../records/commit-series.js';
+import { isInGap, nextSlot } from '../records/gaps.js';
+import { SealedTable } from '../records/sealed-table.js';
 
 export interface LoadedLog {
   /** What the Paxos core needs to resume. */

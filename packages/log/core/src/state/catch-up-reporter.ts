@@ -4,7 +4,7 @@
  */
 import type { Slot } from '@kvd/paxos';
 import type { ReplicaContext } from '../replica-context.js';
-import type { SnapshotReceiver } from '../state/snapshot-receiver.js';
+import type { SnapshotReceiver } from './snapshot-receiver.js';
 
 const REPORT_INTERVAL_MS = 1_000;
 

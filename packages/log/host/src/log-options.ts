@@ -3,9 +3,9 @@
  */
 import { randomBytes } from 'node:crypto';
 import type { LogOptions } from '@kvd/log-core';
-import type { HostOptions } from './host-options.js';
-import { growthRefusalOf } from './second-cluster.js';
-import type { ReplicaDirectory } from '../storage/replica-directory.js';
+import type { HostOptions } from './options/host-options.js';
+import { growthRefusalOf } from './options/second-cluster.js';
+import type { ReplicaDirectory } from './storage/replica-directory.js';
 
 export function logOptionsOf<Options extends HostOptions>(
   options: Options,

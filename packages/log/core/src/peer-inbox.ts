@@ -1,13 +1,13 @@
 /** Dispatches each peer message to the component of the replica that handles it. */
 import type { Identity, WriteNumber, Message } from '@kvd/paxos';
-import type { ReplicaComponents } from '../components.js';
-import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
-import type { LogRepairer } from '../log/log-repairer.js';
-import type { ChangeNotifier } from '../change-notifier.js';
-import { ForwardDeduplicator } from '../requests/forward-deduplicator.js';
-import type { CatchUpReporter } from '../log/catch-up-reporter.js';
-import { NO_WRITE_NUMBER } from './peer-traffic.js';
-import type { ServiceMessage } from '../wire/peer-codec.js';
+import type { ReplicaComponents } from './components.js';
+import type { MessageOf, PeerMessage } from './wire/peer-messages.js';
+import type { LogRepairer } from './log/log-repairer.js';
+import type { ChangeNotifier } from './change-notifier.js';
+import { ForwardDeduplicator } from './requests/forward-deduplicator.js';
+import type { CatchUpReporter } from './state/catch-up-reporter.js';
+import { NO_WRITE_NUMBER } from './peers/peer-traffic.js';
+import type { ServiceMessage } from './wire/peer-codec.js';
 
 export interface PeerInboxDependencies
   extends Pick<
