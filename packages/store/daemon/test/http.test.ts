@@ -410,6 +410,12 @@ test('a slow or idle client is disconnected', async (t) => {
   t.equal(server.activeRequests, 0);
 });
 
+test('a transaction that is nested too deeply is refused before it is parsed', async (t) => {
+  const { port } = await serve(t);
+  const refused = await call(port, 'POST', '/v1/txn', '['.repeat(1_000_000));
+  t.match(refused.json(), { code: 'KVD_BAD_REQUEST', message: /^the body has more than 1000 levels/ });
+});
+
 test('a connection may be opened ahead of its first request', async (t) => {
   const { port } = await serve(t, { headersMs: 100, requestMs: 200, checkMs: 20 });
   const [ahead, slow] = [raw(port, ''), raw(port, '')];
