@@ -240,9 +240,11 @@ finds(
 finds(
   'a new member replays commands of a dropped version',
   /oldestVersion/,
-  inState((state) =>
-    Object.defineProperty(state, 'needsPeerSnapshot' satisfies keyof MachineState, { value: false }),
-  ),
+  inState(({ guard, initial }) => {
+    wrap(guard, 'mayApply', () => () => true);
+    overrideProperty(initial, 'isAwaited', () => false);
+    wrap(initial, 'onFounders', () => () => true);
+  }),
   upgrading(IN_MEMORY),
 );
 

@@ -49,10 +49,12 @@ export class ClusterVersionManager {
     return `the cluster version has yet to rise from ${this.current} to ${CLUSTER_VERSION_MIN}; if the leader runs release ${OLDEST_PEER_RELEASE}, move the leadership to an upgraded replica`;
   }
 
-  /** The highest cluster version that all initial members support, for bootstrap; the minimum while one is not connected. */
+  /** The highest cluster version that all initial members support, for bootstrap. One may have disconnected since its promise. */
   ofInitialMembers(initialMembers: readonly InitialReplica[]): number {
     const others = initialMembers.filter(({ id }) => id !== this.self.replicaId);
-    const versions = others.map(({ id }) => this.neighbors.versionOf(id) ?? CLUSTER_VERSION_MIN);
+    const versions = others.map(
+      ({ id }) => this.neighbors.versionOf(id) ?? this.neighbors.lastVersions.get(id) ?? CLUSTER_VERSION_MIN,
+    );
     return Math.min(this.supported, ...versions);
   }
 }

@@ -32,6 +32,8 @@ type AddressOptions = Pick<
 >;
 
 export class Neighbors {
+  /** The cluster version that the latest process with each id has supported, whether or not it is still connected. */
+  readonly lastVersions = new Map<ReplicaId, number>();
   private readonly connected = new Map<Incarnation, Neighbor>();
   /**
    * The latest configuration that a witness (a voter without state) has sent us, so that we can find members
@@ -48,6 +50,7 @@ export class Neighbors {
 
   onConnected(identity: Identity, address: string, supportedVersion: number, holdsUpgrade = false): void {
     const connections = (this.connected.get(identity.incarnation)?.connections ?? 0) + 1;
+    this.lastVersions.set(identity.replicaId, supportedVersion);
     this.connected.set(identity.incarnation, {
       identity,
       address,
