@@ -21,7 +21,9 @@ for (const source of given.length > 0 ? given : readdirSync(LOG).map((name) => p
 
 /** Lists the imports between the parts of a package. A part is a folder, or a file at the top level. */
 function importsIn(source) {
-  const files = readdirSync(source, { recursive: true }).filter((file) => file.endsWith('.ts'));
+  const files = readdirSync(source, { recursive: true, encoding: 'utf8' }).filter((file) =>
+    file.endsWith('.ts'),
+  );
   return files.flatMap((file) =>
     [...readFileSync(path.join(source, file), 'utf8').matchAll(/(?:from |import ?\(?)'(\.[^']+)\.js'/g)]
       .map(([, specifier]) => path.join(path.dirname(file), `${specifier}.ts`))

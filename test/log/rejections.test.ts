@@ -34,7 +34,8 @@ async function submitAll(log: Log<number, void>, seatOf: (at: number) => number)
 
 test('catching up on rejections takes about as much processor time as on acceptances', async (t) => {
   const { open, openThree } = await logCluster(t, 3);
-  let [leader, , follower] = await openThree(() => new Seats());
+  const [leader, , third] = await openThree(() => new Seats());
+  let follower = third;
   await leader.transferLeadership(1, PATIENT);
   const costsUs: number[] = [];
   for (const seatOf of [() => 0, (at: number) => at]) {
