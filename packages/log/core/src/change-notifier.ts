@@ -68,6 +68,7 @@ export class ChangeNotifier {
 
   /** Called when the leader, the members or the readiness have changed. */
   notifyHost(): void {
+    this.wasFarBehind = this.deps.serving.isFarBehind;
     this.deps.ports.listeners?.onChange?.();
   }
 
@@ -116,10 +117,7 @@ export class ChangeNotifier {
 
   /** Called on every tick. Tells the host when the state falls far behind or catches up, because clients choose a replica by that. */
   checkLag(): void {
-    const { isFarBehind } = this.deps.serving;
-    if (isFarBehind === this.wasFarBehind) return;
-    this.wasFarBehind = isFarBehind;
-    this.notifyHost();
+    if (this.deps.serving.isFarBehind !== this.wasFarBehind) this.notifyHost();
   }
 
   /** Readiness depends on it, and a leader holds requests back until it is confirmed. */

@@ -198,7 +198,7 @@ export interface LogSlots {
   readonly snapshotReceiverNeedsFrom: Slot;
   /**
    * On the leader: proposes the no-ops that must follow `slot` before it can be truncated, because every log keeps its
-   * last alpha slots (S9). It leaves half of the pipeline to clients, so the service repeats the call after every input.
+   * last alpha slots (S9). It leaves half of the pipeline to clients, so the service repeats the call whenever it resumes its work.
    */
   proposeNoopsAfter(slot: Slot): void;
 }

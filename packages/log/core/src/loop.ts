@@ -6,7 +6,7 @@
  * Rule: a pass does only what its input can have changed. It resumes the service after any input but replication, and after a
  *   slot has been applied, a read confirmed, or a write made that the service has asked for. It also does so, and notifies the host, when the core's soft state, the trust in
  *   the state or the health of the log has changed.
- * Why it holds: an accept, a vote and a completed write reach no other component in another way. The simulator checks after every
+ * Why it holds: an accept, a vote and a completed write change nothing else that the service waits for. The simulator checks after every
  *   run that a full pass finds nothing more to do (missed-wake-ups.ts). Every tick resumes the service too.
  *
  * "The state" is the service's state machine. "The host" is the program that runs the replica: the daemon, openLog() or
@@ -163,9 +163,7 @@ export class MainLoop {
     const { node, options, requests, service } = this.deps;
     const { applyBatchSlots = APPLY_BATCH_SLOTS } = options;
     if (node.softState.leadingBallot !== null || waitingSlots >= applyBatchSlots) return false;
-    // Only an input that ends the deferral can make the slots urgent.
-    if (!this.isApplyDeferred && (requests.hasRecentRequests || service.slotUrgency() === 'apply'))
-      return false;
+    if (requests.hasRecentRequests || service.slotUrgency() === 'apply') return false;
     return !this.hasManyBytesToApply || !node.isDiskIdle || this.isDrainScheduled;
   }
 
@@ -274,7 +272,8 @@ export class MainLoop {
    * the loop never runs again, and the host exits or stops the replica.
    */
   drain(input: LoopInput = 'other'): void {
-    this.due.service ||= input === 'other';
+    // This run may send what an input of the service has queued for the end of the turn.
+    this.due.service ||= input === 'other' || this.isDrainScheduled;
     if (this.hasFailed) return this.afterInput?.();
     if (this.isRunning || this.deps.isStopped()) return;
     this.isRunning = true;

@@ -71,7 +71,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private hasStarted = false;
   private failure: KvdError | null = null;
   private stopping: { readonly reason: Error | undefined; readonly done: Promise<void> } | null = null;
-  /** What start() and stop() wait for. The conditions are checked in each pass of the main loop. */
+  /** What start() and stop() wait for. The conditions are checked whenever the main loop resumes the service. */
   private waiters: { readonly isDone: () => boolean; readonly resolve: () => void }[] = [];
 
   /** Loads the latest snapshot. It fails as soon as `signal` fires. */

@@ -15,7 +15,6 @@ import { proposeHere } from './requests.js';
 import type { EncodedTimer } from './driver/machine-driver.js';
 import type { MachineState } from './state/machine-state.js';
 import { newSessionId } from './deduplication/sessions.js';
-import { valueForCluster } from '@kvd/protocol/machine';
 
 /** A timer that its command has not changed is repeated after this long, and then half as often each time. */
 const REPEAT_MS_MIN = 100;
@@ -79,7 +78,7 @@ export class TimerScheduler {
     this.isProposing = true;
     this.sequence += 1;
     const { session, sequence } = this;
-    const commands = [{ id: '', bytes: valueForCluster(timer.bytes, log.cluster.version) }];
+    const commands = [{ id: '', bytes: timer.bytes }];
     proposeHere(log, { type: 'group', session, sequence, after: 0, commands }, () => {
       this.isProposing = false;
       this.lastFired = { timer, delayMs, repeatAtMs: ports.steadyMs() + delayMs };

@@ -46,7 +46,7 @@ export class RequestRouter {
   /** Requests that wait for a leader. */
   private awaitingLeader: PendingRequest[] = [];
   private isPumpScheduled = false;
-  /** True if the service had no time for a batch when submit() last asked. */
+  /** True if the service had no time for a batch when submit() last asked, and no slot has been applied since. */
   private awaitsClock = false;
   private readonly node: PaxosNode;
   private readonly state: StateMachine;
@@ -203,6 +203,7 @@ export class RequestRouter {
 
   onApplied(entry: ChosenEntry, results: readonly unknown[]): void {
     this.lastSlotCommands = results.length;
+    this.awaitsClock = false;
     this.retryAll(this.batcher.onApplied(entry, results), 'another value was chosen in its slot');
   }
 

@@ -13,7 +13,6 @@ export interface Scheduler {
 
 /** The leader's queue of requests whose `loggedCommand` waits for a batch. */
 export interface WriteQueue {
-  readonly length: number;
   push(pending: PendingRequest): void;
   /** The request that shift() returns next, or undefined if none may be proposed now. */
   peek(): PendingRequest | undefined;

@@ -75,7 +75,8 @@ export class GroupQueue {
     const group = this.closed.shift() ?? this.takeOpen();
     const kept: Submission[] = [];
     for (const each of group.submissions)
-      if ((each.signal === undefined && nowMs < each.deadlineMs) || keep(each)) kept.push(each);
+      if ((!each.isSettled && each.signal === undefined && nowMs < each.deadlineMs) || keep(each))
+        kept.push(each);
     return withOnly(group, kept);
   }
 

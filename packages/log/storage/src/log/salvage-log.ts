@@ -3,8 +3,8 @@
  * checksum, so a readable record is valid evidence of what was once written. Damaged records are skipped. A missing
  * record proves nothing (log-analysis.ts).
  *
- * The log is a LevelDB database, and a write-ahead log (WAL) with the entries and the latest writes. Besides one record
- * per slot, the database has a head record with the promised ballot and `chosenThrough`. The `decode…Record` functions
+ * The log is a LevelDB database, and a write-ahead log (WAL) with the entries and the latest writes. Besides the
+ * entries and the pointers to them, the database has a head record with the promised ballot and `chosenThrough`. The `decode…Record` functions
  * verify a record's checksum and decode it, and throw if it is damaged.
  */
 import {
@@ -86,15 +86,17 @@ export function salvageLog(
   // Merge the entries of the WAL and of the commit records into the scan of the database, in slot order.
   const aheadEntries = [...aheadRecords].flatMap(([key, record]) => entryIn(keyBytes(key), record) ?? []);
   let pending: StoredEntry[] = [];
+  /** The latest entry so far of the last slot that was found. */
+  let held: SlotEntry | undefined;
+  const offer = (entry: SlotEntry): void => {
+    if (held !== undefined && held.slot !== entry.slot) onEntry(held);
+    if (held?.slot !== entry.slot || !isLater(held, entry)) held = entry;
+  };
   const emitThrough = (slot: Slot, stored: SlotEntry | undefined): void => {
-    let latest = stored;
-    while ((pending.at(-1)?.slot ?? Number.POSITIVE_INFINITY) <= slot) {
-      for (const entry of resolve(pending.pop() ?? null)) {
-        if (entry.slot < slot) onEntry(entry);
-        else if (latest === undefined || !isLater(latest, entry)) latest = entry;
-      }
-    }
-    if (latest !== undefined) onEntry(latest);
+    while ((pending.at(-1)?.slot ?? Number.POSITIVE_INFINITY) <= slot)
+      for (const entry of resolve(pending.pop() ?? null)) offer(entry);
+    if (stored !== undefined) offer(stored);
+    else if (held !== undefined) onEntry(held);
   };
   const emit = (stored: StoredEntry | null): void => {
     for (const entry of resolve(stored)) emitThrough(entry.slot, entry);
@@ -129,8 +131,7 @@ export function salvageLog(
   const pointers = new Map<Slot, StoredEntry>();
   const onCommit = ([key, record]: Pair): void => {
     for (const pointer of orNull(() => decodeCommitRecord(key, record).pointers) ?? [])
-      if (pointer.slot > deletedThrough && !tail.entries.has(pointer.slot))
-        pointers.set(pointer.slot, pointer);
+      if (pointer.slot > deletedThrough) pointers.set(pointer.slot, pointer);
   };
   forEachPair(store.range(commitsFrom(head?.oldestCommit ?? 0)), onCommit, () => {
     pending = [...aheadEntries, ...pointers.values(), ...recent.entries]

@@ -57,7 +57,7 @@ export class CommitSeries {
     }
   }
 
-  /** The number of slots that have a record of their own. */
+  /** The number of slots that have a record of their own, while no batch is in flight. */
   get recordCount(): number {
     return this.slotCount - this.pointers.size;
   }
@@ -71,7 +71,7 @@ export class CommitSeries {
     return this.pages.get(Math.floor(slot / PAGE_SLOTS))?.owners[slot % PAGE_SLOTS] || undefined;
   }
 
-  /** Records that the slot's entry was truncated or sealed. */
+  /** Records that the slot's entry is being truncated or sealed. Reads need its pointer until that is on disk, so the caller deletes it. */
   truncate(slot: Slot): void {
     this.setOwner(slot, 0);
   }
@@ -98,7 +98,7 @@ export class CommitSeries {
     const added = Math.sign(owner) - Math.sign(previous);
     if (previous !== 0) {
       this.release(previous);
-      this.pointers.delete(slot);
+      if (owner !== 0) this.pointers.delete(slot);
     }
     page.owners[slot % PAGE_SLOTS] = owner;
     page.count += added;

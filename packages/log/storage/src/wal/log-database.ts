@@ -1,7 +1,7 @@
 /**
  * Writes the database of the Paxos log. Each batch is a checkpoint of its write-ahead log. Before release 0.8.0, it was one write.
  *
- * Besides one entry per slot that is not sealed, the database stores (log-records.ts):
+ * Besides an entry or a pointer for each slot that is not sealed, the database stores (log-records.ts):
  * - one record per sealed segment;
  * - the head: one record with the promised ballot and how far the log is chosen and truncated;
  * - the replica's identity, and the cluster's configurations (sets of members);
@@ -73,7 +73,7 @@ export class LogDatabase {
   private readonly identity: Identity;
   private configurations: readonly ConfigurationAt[];
 
-  /** `onDeleted` is called after a batch that has deleted this many records of entries, through this slot. */
+  /** `onDeleted` is called after a batch that has deleted this many entries, through this slot. */
   constructor(
     readonly store: OrderedStore,
     { head, series, sealed, recovered }: LoadedLog,
@@ -98,14 +98,15 @@ export class LogDatabase {
   /** Atomic and synced. Only one may be in flight, and none may follow a failed one. */
   write(update: DatabaseUpdate, checkpoint: WalCheckpoint | null, done: Done<void>): void {
     try {
-      const { ops, head, deletedCount } = this.planWrite(update, checkpoint);
+      const { ops, head, deleted } = this.planWrite(update, checkpoint);
       this.store.batch(ops, (error) => {
         if (error !== null) return done(error, undefined);
         const deletes = recordsAfter(head) > recordsAfter(this.head);
         this.head = head;
         if (update.sealed !== undefined) this.sealed.put(update.sealed);
         this.sealed.dropThrough(head.truncatedThrough);
-        if (deletes) this.onDeleted(recordsAfter(head), deletedCount);
+        for (const slot of deleted) this.series.pointers.delete(slot);
+        if (deletes) this.onDeleted(recordsAfter(head), deleted.length);
         done(null, undefined);
       });
     } catch (error) {
@@ -117,7 +118,7 @@ export class LogDatabase {
   private planWrite(
     batch: DatabaseUpdate,
     wal: WalCheckpoint | null,
-  ): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead; readonly deletedCount: number } {
+  ): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead; readonly deleted: readonly Slot[] } {
     const commitNumber = this.series.last + 1;
     const truncatedThrough = Math.max(batch.truncatedThrough ?? 0, this.head.truncatedThrough);
     const sealedThrough = Math.max(batch.sealed?.lastSlot ?? 0, this.head.sealedThrough);
@@ -175,7 +176,7 @@ export class LogDatabase {
     // nothing.
     for (const { lastSlot: slot } of this.sealed.through(truncatedThrough))
       ops.push({ key: sealedKey(slot), value: null });
-    const deletedCount = this.deleteEntries(
+    const deleted = this.deleteEntries(
       [{ firstSlot: recordsAfter(this.head) + 1, lastSlot: deletedThrough }, ...newGaps],
       ops,
     );
@@ -212,7 +213,7 @@ export class LogDatabase {
     };
     ops.push({ key: HEAD_KEY, value: encodeHeadRecord(commitNumber, head) });
     ops.push({ key: commitKey(commitNumber), value: encodeCommitRecord(commitNumber, commit) });
-    return { ops, head, deletedCount };
+    return { ops, head, deleted };
   }
 
   /** The entries to write, each slot once: those of the batch, and old ones whose commit record is to be removed. */
@@ -240,17 +241,19 @@ export class LogDatabase {
     return bySlot;
   }
 
-  /** Deletes the stored entries in these ranges, by `ops` if they have records, and returns their number. */
-  private deleteEntries(ranges: readonly LogGap[], ops: StoreOp[]): number {
-    const { slotCount } = this.series;
+  /** Deletes the stored entries in these ranges, by `ops` if they have records, and returns their slots. */
+  private deleteEntries(ranges: readonly LogGap[], ops: StoreOp[]): Slot[] {
+    const deleted: Slot[] = [];
     for (const { firstSlot, lastSlot } of ranges) {
       const through = Math.min(lastSlot, this.head.lastSlot);
       for (let slot = firstSlot; slot <= through; slot = nextSlot(this.head.gaps, slot)) {
-        if (this.series.hasRecord(slot)) ops.push({ key: entryKey(slot), value: null });
+        if (this.series.ownerOf(slot) === undefined) continue;
+        if (!this.series.pointers.has(slot)) ops.push({ key: entryKey(slot), value: null });
         this.series.truncate(slot);
+        deleted.push(slot);
       }
     }
-    return slotCount - this.series.slotCount;
+    return deleted;
   }
 
   /**

@@ -2,7 +2,7 @@
  * Loads a replica's Paxos log from its database: at startup, on a reload and for verification. Any inconsistency is
  * reported as corruption, and nothing is repaired.
  *
- * Besides one entry per slot that is not sealed, the database holds (log-records.ts):
+ * Besides an entry or a pointer for each slot that is not sealed, the database holds (log-records.ts):
  * - one record per sealed segment;
  * - the head: one record with the promised ballot and how far the log is chosen and truncated;
  * - the replica's identity, and the cluster's configurations (sets of members);

@@ -29,7 +29,7 @@ import type { SegmentNumber, WalFiles } from './wal-files.js';
 const PAIRS_PER_READ = 4096;
 
 /**
- * Seals the slots from the first that has a record through `lastSlot`, which are chosen. Most are in `segment` already,
+ * Seals the slots from the first that is not sealed through `lastSlot`, which are chosen. Most are in `segment` already,
  * and stay where they are. The others are copied: votes that a later segment has replaced, and entries in the database.
  * If those would fill a segment, as in a log of an earlier release, only they are sealed, in the file `unused`. So are the
  * slots before a gap. A damaged entry is sealed as such, because it may never be repaired.

@@ -1,6 +1,6 @@
 /**
  * The write-ahead log (WAL), which makes the writes of the Paxos log durable and stores its entries (WAL.md has the
- * design and the rules L1 to L24). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
+ * design and the rules L1 to L25). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
  * database all writes since the last one, with pointers in place of the entries. This file appends the frames, and
  * decides when a checkpoint is due. Checkpoints run in the background (background-queue.ts), and so do the creation and
  * deletion of files (segment-manager.ts), and the *sealing* of a full segment, which moves the pointers into it (sealer.ts).
@@ -91,7 +91,7 @@ export class WriteAheadLog {
     this.queueCheckpoint();
   }
 
-  /** Removes the bytes of truncated and overwritten entries from the segments, and their pointers from the database. */
+  /** Removes the bytes of truncated and overwritten entries from the segments. */
   purge(done: Done<void>): void {
     run(this.database.store, this.purgeInSteps(), done);
   }

@@ -80,7 +80,7 @@ export class PurgeCoordinator {
     this.statuses.delete(incarnation);
   }
 
-  /** Lets the logs be truncated through the target. Called after every input. */
+  /** Lets the logs be truncated through the target. Called whenever the service resumes its work. */
   proposeNoops(): void {
     if (this.round !== null) this.deps.log.slots.proposeNoopsAfter(this.round.target.slot);
   }

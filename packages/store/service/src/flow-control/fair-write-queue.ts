@@ -14,10 +14,6 @@ export class FairWriteQueue implements WriteScheduler {
 
   constructor(private readonly scheduler: FairScheduler) {}
 
-  get length(): number {
-    return this.queue.size;
-  }
-
   push(pending: KvRequest): void {
     this.queue.add(pending.token, pending);
     this.bytesByToken.add(pending.token, bytesOf(pending));

@@ -51,7 +51,7 @@ export class StaleReadGate {
     this.ticks += 1;
   }
 
-  /** Called after every input, since slots may have been applied or time may have passed. */
+  /** Called whenever the service resumes its work, since slots may have been applied or time may have passed. */
   pump(): void {
     if (this.waiting.length === 0) return;
     const { waiting } = this;

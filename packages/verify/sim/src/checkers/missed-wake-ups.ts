@@ -14,7 +14,7 @@ export function checkWakeUps(
   const { loop, node, requests, ports, service } = log.internals;
   /** Every message, write and deferred task is an event of the clock. */
   const progress = (): readonly unknown[] => [
-    clock.scheduledEvents,
+    clock.events,
     node.softState,
     log.handle.leadership.term,
     ports.state.appliedThrough,

@@ -20,15 +20,14 @@ interface ScheduledEvent {
 export class VirtualClock {
   nowMs = 0;
   private readonly heap: ScheduledEvent[] = [];
-  /** How many events have ever been scheduled. */
-  scheduledEvents = 0;
+  private count = 0;
 
   after(delayMs: number, run: () => void): void {
     this.at(this.nowMs + delayMs, run);
   }
 
   at(atMs: number, run: () => void): void {
-    this.push({ atMs: Math.max(atMs, this.nowMs), order: this.scheduledEvents++, run });
+    this.push({ atMs: Math.max(atMs, this.nowMs), order: this.count++, run });
   }
 
   /**
@@ -49,7 +48,7 @@ export class VirtualClock {
 
   /** The number of events scheduled so far, including those that have run. */
   get events(): number {
-    return this.scheduledEvents;
+    return this.count;
   }
 
   private push(event: ScheduledEvent): void {
