@@ -31,7 +31,7 @@ import {
   type Value,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import { encodeAs, KvdError, PAGE_BYTES_MAX, supports, versionOf } from '@kvd/protocol';
+import { CLUSTER_VERSION_MIN, encodeAs, isBelowMinimum, KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
@@ -81,7 +81,7 @@ export async function createFromBackup(backup: SnapshotChunks, replica: NewRepli
   await writeSnapshot(readBackup(backup), replica);
   const { metadata } = await withFile(replica.files, FIRST_SNAPSHOT, readMetadata);
   const { slot, index, leader } = metadata.head;
-  const { configurations, upgrade } = withIndexJumps(metadata.head.configurations, slot, metadata);
+  const { configurations, upgrade } = atMinimumVersion(metadata.head.configurations, slot);
   const entries = entriesAfter(slot, [...upgrade, jumpAfter(metadata, replica)]);
   await replica.createLog([
     { entries: [], chosenThrough: slot, truncatedThrough: slot, configurations },
@@ -116,7 +116,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   let inherited = isLogBehind ? head.configurations : inspected.configurations;
   for (const { slot, value } of accepted)
     if (value.type === 'configuration') inherited = addConfiguration(inherited, slot, value.configuration);
-  const { configurations, upgrade } = withIndexJumps(reconfigured(inherited, replica), lastSlot, metadata);
+  const { configurations, upgrade } = atMinimumVersion(reconfigured(inherited, replica), lastSlot);
   const { older, truncatedThrough } = survivor.log.recovered;
   const deletedThrough = survivor.hasDivergedLog ? snapshotSlot : (older?.deletedThrough ?? truncatedThrough);
   const applyToMetadata = createNumberer(metadata);
@@ -163,19 +163,13 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
 }
 
 /** If the cluster version is too low for the jumps, `upgrade` is the value that raises it in the slot after `lastSlot`. */
-function withIndexJumps(
+function atMinimumVersion(
   configurations: readonly ConfigurationAt[],
   lastSlot: Slot,
-  { jumps }: Metadata,
 ): { readonly configurations: readonly ConfigurationAt[]; readonly upgrade: readonly Value[] } {
   const latest = latestOf(configurations);
-  const capability = jumps.rewrittenThrough > 0 ? 'rewritten-indexes' : 'index-jumps';
-  if (supports(clusterVersionOf(latest), capability)) return { configurations, upgrade: [] };
-  const configuration = {
-    ...latest,
-    replaces: configurations.at(-1)?.slot ?? 0,
-    level: versionOf(capability),
-  };
+  if (!isBelowMinimum(clusterVersionOf(latest))) return { configurations, upgrade: [] };
+  const configuration = { ...latest, replaces: configurations.at(-1)?.slot ?? 0, level: CLUSTER_VERSION_MIN };
   return {
     configurations: addConfiguration(configurations, lastSlot + 1, configuration),
     upgrade: [{ type: 'configuration', configuration }],

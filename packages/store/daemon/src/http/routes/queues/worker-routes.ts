@@ -36,7 +36,6 @@ import {
   WORKER_PAGE,
   type WorkerRecord,
   writeJson,
-  supports,
 } from '@kvd/store-protocol';
 import { isConflict, KeyedRequest } from '../../keyed-request.js';
 import type { JobValue } from '../../request-body.js';
@@ -323,11 +322,10 @@ export async function failJob(queue: QueueCall<JobValue>): Promise<HttpResponse>
   const { job } = claimed;
   if (isPermanent || countedAttempt(job) >= recordOf(job).attempts)
     await storeRetryRecord(queue, job, attemptOf(queue, job));
-  const marksCanceled = isCanceled && supports(await queue.call.clusterVersion(), 'clean-cancellation');
   return failWithinQuota(text, (error) =>
     endAttempt(queue, claimed, (attempt) => ({
       ...attemptEnd.fail(attempt, error, isPermanent),
-      ...(marksCanceled && { isCanceled }),
+      ...(isCanceled && { isCanceled }),
     })),
   );
 }
