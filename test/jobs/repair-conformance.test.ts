@@ -118,8 +118,16 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
     await add('saga', 'failed');
     isCardDeclined = false;
     await t.rejects(operator.retry(QUEUE, 'saga'), { code: 'KVD_BAD_REQUEST', message: /ran 'release'/ });
-    await t.rejects(operator.retry(QUEUE, 'saga', 'fly'), { code: 'KVD_BAD_REQUEST', message: /'fly'/ });
-    await operator.retry(QUEUE, 'saga', 'reserve');
+    await t.rejects(operator.retry(QUEUE, 'saga', { from: 'fly' }), {
+      code: 'KVD_BAD_REQUEST',
+      message: /'fly'/,
+    });
+    await t.rejects(operator.retry(QUEUE, 'saga', { from: 'reserve' }), { message: /--standing charge$/ });
+    await operator.retry(QUEUE, 'saga', {
+      from: 'reserve',
+      undone: ['reserve', 'charge'],
+      standing: ['release'],
+    });
     await reaches('saga', 'done');
     t.strictSame(runs, ['reserve', 'charge', 'release', 'reserve', 'charge']);
   },
@@ -127,11 +135,11 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
   'force repeats only the failed step, and cannot be combined with from': async (t, operator) => {
     await add('saga', 'failed');
     isCardDeclined = false;
-    await t.rejects(operator.retry(QUEUE, 'saga', 'reserve', true), {
+    await t.rejects(operator.retry(QUEUE, 'saga', { from: 'reserve', force: true }), {
       code: 'KVD_BAD_REQUEST',
       message: /combined/,
     });
-    await operator.retry(QUEUE, 'saga', undefined, true);
+    await operator.retry(QUEUE, 'saga', { force: true });
     await reaches('saga', 'done');
     t.strictSame(runs, ['reserve', 'charge', 'release', 'charge']);
   },
@@ -166,11 +174,11 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
     isCardDeclined = false;
     t.strictSame(await operator.retryAll(QUEUE), { retried: 1, refusal: '' });
     t.match(await queue.get('trial'), { state: 'failed', cancelRequested: true });
-    for (const force of [undefined, true] as const)
-      await t.rejects(operator.retry(QUEUE, 'trial', undefined, force), {
+    for (const options of [{}, { force: true }])
+      await t.rejects(operator.retry(QUEUE, 'trial', options), {
         message: /'from' set to 'kvd:cancel'/,
       });
-    await operator.retry(QUEUE, 'trial', 'kvd:cancel');
+    await operator.retry(QUEUE, 'trial', { from: 'kvd:cancel' });
     await queue.signal('trial', 'over');
     await reaches('trial', 'done');
   },
@@ -181,8 +189,10 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
     await reaches('approval', 'failed');
     const types = (await operator.history(QUEUE, 'approval')).map(({ type }) => type);
     t.strictSame(types, ['step', 'cancel', 'step']);
-    await t.rejects(operator.retry(QUEUE, 'approval', 'reserve'), { message: /'revoke' to 'kvd:cancel'/ });
-    await operator.retry(QUEUE, 'approval', 'reserve', undefined, 'kvd:cancel');
+    await t.rejects(operator.retry(QUEUE, 'approval', { from: 'reserve' }), {
+      message: /'revoke' to 'kvd:cancel'/,
+    });
+    await operator.retry(QUEUE, 'approval', { from: 'reserve', revoke: 'kvd:cancel' });
     await reaches('approval', 'suspended');
     t.strictSame(runs, ['reserve', 'release', 'reserve']);
   },
@@ -190,7 +200,7 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
   'a missing job is not found, and another queue is forbidden': async (t, operator) => {
     for (const [name, code] of Object.entries({ [QUEUE]: 'KVD_NOT_FOUND', other: 'KVD_FORBIDDEN' })) {
       await t.rejects(operator.history(name, 'a'), { code });
-      await t.rejects(operator.retry(name, 'a', 'reserve'), { code });
+      await t.rejects(operator.retry(name, 'a', { from: 'reserve' }), { code });
       await t.rejects(operator.requestCancel(name, 'a'), { code });
     }
   },
@@ -204,6 +214,6 @@ for (const [operatorName, operatorOf] of Object.entries(OPERATORS))
       runs = [];
       isCardDeclined = true;
       await t.test(name, (t) => run(t, operatorOf({ kv, endpoint, token })));
-      await queue.clear();
+      await queue.clear({ force: true });
     }
   });

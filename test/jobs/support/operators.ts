@@ -1,11 +1,11 @@
 /** The drivers of repair-conformance.test.ts. Each one inspects, retries and cancels workflows through one interface of kvd. */
-import type { JobHistoryEvent, JobView, KvdClient } from '@kvd/client';
+import type { JobHistoryEvent, JobView, KvdClient, RetryOptions } from '@kvd/client';
 import { jsonLines, kvctlBin, runProgram } from '../../support/cluster.js';
 
 /** A request that fails rejects with an error whose `code` is that of the interface. */
 export interface Operator {
   history(queue: string, id: string): Promise<readonly JobHistoryEvent[]>;
-  retry(queue: string, id: string, from?: string, force?: true, revoke?: 'kvd:cancel'): Promise<unknown>;
+  retry(queue: string, id: string, options?: RetryOptions): Promise<unknown>;
   /** `refusal` is the reason why a job was not retried, or empty. */
   retryAll(queue: string): Promise<{ readonly retried: number; readonly refusal: string }>;
   requestCancel(queue: string, id: string): Promise<unknown>;
@@ -15,6 +15,13 @@ export interface Operator {
 
 function idsOfCanceled(jobs: readonly unknown[]): string[] {
   return (jobs as readonly JobView[]).filter(({ cancelRequested }) => cancelRequested).map(({ id }) => id);
+}
+
+/** A list becomes one pair for each of its items. */
+function pairsOf(options: RetryOptions = {}): [name: string, value: string][] {
+  return Object.entries(options).flatMap(([name, value]: [string, unknown]) =>
+    [value].flat().map((each): [string, string] => [name, String(each)]),
+  );
 }
 
 export interface Access {
@@ -32,7 +39,7 @@ function errorOf(json: string): Error {
 export function clientOperator({ kv }: Access): Operator {
   return {
     history: (queue, id) => kv.queue(queue).history(id),
-    retry: (queue, id, from, force, revoke) => kv.queue(queue).retry(id, { from, force, revoke }),
+    retry: (queue, id, options) => kv.queue(queue).retry(id, options),
     retryAll: async (queue) => {
       let refusal = '';
       const onWarning = ({ message }: Error): void => void (refusal = message);
@@ -63,11 +70,8 @@ export function httpOperator({ endpoint, token }: Access): Operator {
   };
   return {
     history: (queue, id) => request('GET', `${queue}/${id}/history`),
-    retry: (queue, id, from, force, revoke) =>
-      request(
-        'POST',
-        `${queue}/${id}/retry?${new URLSearchParams({ ...(from && { from }), ...(force && { force: 'true' }), ...(revoke && { revoke }) })}`,
-      ),
+    retry: (queue, id, options) =>
+      request('POST', `${queue}/${id}/retry?${new URLSearchParams(pairsOf(options))}`),
     retryAll: async (queue) => {
       const [body] = await request<{ retried: number; refused?: { message: string }[] }>(
         'POST',
@@ -92,14 +96,12 @@ export function kvctlOperator({ endpoint, token }: Access): Operator {
   };
   return {
     history: async (queue, id) => (await kvctl('history', queue, id)) as JobHistoryEvent[],
-    retry: (queue, id, from, force, revoke) =>
+    retry: (queue, id, options) =>
       kvctl(
         'retry',
         queue,
         id,
-        ...(from === undefined ? [] : ['--from', from]),
-        ...(force ? ['--force'] : []),
-        ...(revoke ? ['--revoke', revoke] : []),
+        ...pairsOf(options).flatMap(([name, value]) => (name === 'force' ? '--force' : [`--${name}`, value])),
       ),
     retryAll: async (queue) => {
       const ended = await run('retry', queue, '--all');

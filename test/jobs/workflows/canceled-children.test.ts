@@ -163,7 +163,7 @@ for (const how of ['requestCancel', 'cancel'] as const)
     t.equal(await parents.retryAll(), 0);
     await t.rejects(parents.retry('a'), { message: /'from' set to '(kvd:cancel|order)'/ });
     if (how === 'requestCancel') await children.retry('k', { from: 'kvd:cancel' });
-    await parents.retry('a', { from: 'order' });
+    await parents.retry('a', { from: 'order', [how === 'cancel' ? 'undone' : 'standing']: ['order'] });
     await reaches(children, 'suspended', 'k');
   });
 
@@ -184,7 +184,7 @@ t.test('a child of work() that was canceled twice before it started runs when it
   await reaches(parents, 'suspended', 'a');
   await workUntilParentIs('failed');
 
-  await parents.retry('a', { from: 'kvd:cancel' });
+  await parents.retry('a', { from: 'kvd:cancel', standing: ['order'] });
   await workUntilParentIs('done');
   t.equal(await parents.result('a'), 'shipped');
 });

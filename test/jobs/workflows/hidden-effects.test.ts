@@ -78,7 +78,7 @@ for (const [mode, options] of MODES)
     await reaches(queue, 'failed');
     t.same(attempts, ['ship 1 false', 'pay', 'ship 2 false']);
     t.notOk((await queue.get('a'))?.canceled, 'nothing has compensated for the payment');
-    await t.rejects(queue.retry('a'), /step 'pay' has, and may have had its effect/);
+    await t.rejects(queue.retry('a'), /'pay' failed, may have had an effect/);
   });
 
 t.test('an interruptible step ends with its cancellation, which is clean', async (t) => {
@@ -282,7 +282,7 @@ t.test('a retry after timeouts stays on the old path of a patch, and a later pat
 t.test('the jobs that a handler adds get the same keys when a restored job adds them again', async (t) => {
   const added = newQueue();
   const keys: string[] = [];
-  const worker = added.work((job) => job.step('ship', ({ idempotencyKey }) => keys.push(idempotencyKey), {}));
+  const worker = added.work((job) => job.step('ship', ({ idempotencyKey }) => keys.push(idempotencyKey)));
   t.teardown(() => worker.close());
   const queue = newQueue();
   const handler = async (job: Job): Promise<void> => {

@@ -121,7 +121,7 @@ t.test("a program's workflow is repaired from a child, and reports unread signal
     /\n2\tc\tchild\tfailed\t.*false exited with 1\n3\tkvctl round 2\tstep\tfailed\t.*exited with 1$/,
   );
   t.match(await kvctl('queue retry repair --all --from c'), /^2 /);
-  t.equal(await kvctl('queue retry repair a --from c'), '0 done');
+  t.equal(await kvctl('queue retry repair a --from c --standing c --standing', 'kvctl round 2'), '0 done');
   await resume();
   await kvctl('queue work repaired --limit 1 -- true');
   await kvctl('queue signal repair a late');

@@ -1,5 +1,5 @@
-/** The four rules for repair (docs/guide/WORKFLOWS.md), in the situations that the explorer's programs cannot express. */
-import { type Job, op, PermanentError, type Queue, type RetryOptions } from '@kvd/client';
+/** The guarantees of a repair (docs/guide/GUARANTEES.md), in the situations that the explorer's programs cannot express. */
+import { type Job, op, PermanentError, type Queue } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { until } from '../../support/kvd-process.js';
 import { newLatch, resultOf } from './support/signal-races.js';
@@ -72,7 +72,7 @@ t.test('a compensation whose fallback has succeeded is not repeated', async (t) 
   await reaches(queue, 'suspended');
   await queue.requestCancel('a');
   await failure(queue);
-  await t.rejects(queue.retry('a'), { message: /no compensation has failed/ });
+  await t.rejects(queue.retry('a'), { message: /no compensation to repeat/ });
 });
 
 t.test('a retry is refused once a cancellation has completed the compensation of a failure', async (t) => {
@@ -86,11 +86,11 @@ t.test('a retry is refused once a cancellation has completed the compensation of
   t.match(await failure(queue), /ship is down/);
   await t.rejects(queue.retry('a'), {
     message:
-      /no compensation has failed.*the earliest step that 'refund' has undone(?!.*'from' set to 'kvd:cancel')/,
+      /no compensation to repeat.*the earliest step that 'refund' has undone(?!.*'from' set to 'kvd:cancel')/,
   });
   t.match(await failure(queue), /ship is down/);
   down.clear();
-  await queue.retry('a', { from: 'pay', revoke: 'kvd:cancel' });
+  await queue.retry('a', { from: 'pay', revoke: 'kvd:cancel', standing: ['ship'] });
   await resultOf(queue);
   t.strictSame(effects(), ['pay', 'ship', 'refund', 'refund', 'pay', 'ship']);
 });
@@ -168,7 +168,8 @@ t.test('a child that has been dropped is added again only with from', async (t) 
   down.clear();
   for (const force of [false, true])
     await t.rejects(parents.retry('a', { force }), { message: /'from' set to 'child'/ });
-  await parents.retry('a', { from: 'child' });
+  await t.rejects(parents.retry('a', { from: 'child', standing: ['child'] }), /done or gone/);
+  await parents.retry('a', { from: 'child', undone: ['child'] });
   await t.resolves(resultOf(parents));
 });
 
@@ -204,78 +205,19 @@ t.test('a compensation keeps its key in a pool that has fewer compensations afte
   });
   await failure(queue);
   down.add('room');
-  await queue.retry('a', { from: 'room' });
+  await queue.retry('a', { from: 'room', standing: ['car', 'refund'] });
   await failure(queue);
   const [first, ...others] = keysOf('refund');
   t.strictSame(others, [first]);
 });
 
-const KEYS_AFTER_FAILURE: readonly [
-  situation: string,
-  handler: (step: (name: string) => Task) => Task,
-  options: RetryOptions,
-  keys: number,
-][] = [
-  ['is refunded', (step) => undoing(step('charge'), step('refund')), { from: 'charge' }, 2],
-  [
-    'is refunded long before the job fails',
-    (step) => (job) =>
-      step('charge')(job)
-        .catch(() => step('refund')(job))
-        .then(() => step('ship')(job)),
-    { from: 'charge' },
-    2,
-  ],
-  ['is not compensated', (step) => step('charge'), { from: 'charge' }, 1],
-  ['is only audited', (step) => undoing(step('charge'), step('audit')), { force: true }, 1],
-  [
-    'cancels a parallel saga',
-    (step) => (job) => job.all([step('charge'), undoing((job) => job.waitFor('room'), step('release'))]),
-    { from: 'charge' },
-    1,
-  ],
-];
-
-for (const [situation, handler, options, keys] of KEYS_AFTER_FAILURE)
-  t.test(`a failed step that ${situation} ${keys === 1 ? 'keeps its' : 'gets a new'} key`, async (t) => {
-    const { down, step, keysOf } = services('charge', 'ship');
-    const queue = await start(t, handler(step));
-    await failure(queue);
-    down.clear();
-    await queue.retry('a', options);
-    await until(async () => keysOf('charge').length === 2, 'the second charge');
-    t.equal(new Set(keysOf('charge')).size, keys);
-  });
-
-for (const record of ['the record of release 0.10.0', 'no record'])
-  t.test(`a refunded step gets a new key if its worker has left ${record}`, async (t) => {
-    const { down, step, keysOf } = services('charge');
-    const queue = await start(t, undoing(step('charge'), step('refund')));
-    await failure(queue);
-    const last = (await kv.list({ prefix: `kvd/queue/${queue.name}/step/` })).at(-1);
-    const [key, text] = [last?.key ?? '', last?.text() ?? ''];
-    const field = '"compensated":["charge"],';
-    t.match(text, field);
-    await kv
-      .txn()
-      .then(record === 'no record' ? op.delete(key) : op.put(key, text.replace(field, '')))
-      .commit();
-    down.clear();
-    await queue.retry('a', { from: 'charge' });
-    await resultOf(queue);
-    t.equal(new Set(keysOf('charge')).size, 2);
-  });
-
-t.test('a failed child that its parent has compensated gets new keys once it is deleted', async (t) => {
-  const { down, step, keysOf } = services('charge');
-  const children = serve(t, step('charge'));
-  const queue = await start(t, undoing(calling(children), step('refund')));
+t.test('the guess in the record of release 0.11.0 is no statement', async (t) => {
+  const { step } = services('charge');
+  const queue = await start(t, undoing(step('charge'), step('audit')));
   await failure(queue);
-  down.clear();
-  await children.drop('a');
-  await queue.retry('a', { from: 'child' });
-  await resultOf(queue);
-  t.equal(new Set(keysOf('charge')).size, 2);
+  const last = (await kv.list({ prefix: `kvd/queue/${queue.name}/step/` })).at(-1);
+  await kv.put(last?.key ?? '', last?.text().replace('"needsFrom"', '"compensated":["charge"],$&') ?? '');
+  await t.rejects(queue.retry('a', { from: 'charge' }), /would repeat 'charge'/);
 });
 
 /** The keys below `kvd/queue/` that have this text, now or in the history. */
@@ -298,7 +240,7 @@ t.test('erasing a child erases its error from its ancestors, which can still be 
   t.strictSame(await keysWith('Ada Byron'), []);
   isKnown = true;
   await t.rejects(roots.retry('a'), { message: `job 'a' of queue '${parents.name}' has called a child` });
-  await parents.retry('a', { from: 'child' });
+  await parents.retry('a', { from: 'child', undone: ['child'] });
   await roots.retry('a');
   t.equal(await resultOf(roots), true);
 });

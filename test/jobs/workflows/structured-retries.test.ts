@@ -1,4 +1,4 @@
-/** Which failures a retry or a release of a structured workflow repeats (docs/internals/WORKFLOWS.md, R4). */
+/** Which failures a retry or a release of a structured workflow repeats (docs/internals/WORKFLOWS.md, R3). */
 import { type Job, PermanentError, type Queue, type WorkOptions } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { until } from '../../support/kvd-process.js';
@@ -105,11 +105,11 @@ t.test(
     const children = serve(t, saga(flaky('ship', [])));
     const parents = await start(t, saga(calling(children)), STRUCTURED);
     await reaches(parents, 'failed');
-    await t.rejects(parents.retry('a'), {
-      message: `Child job 'a' of queue '${children.name}' ran 'undo'`,
+    await t.rejects(parents.retry('a', { from: 'do', standing: ['child'] }), {
+      message: `job 'a' of queue '${children.name}' ran 'undo'`,
     });
-    await children.retry('a', { from: 'do' });
-    await parents.retry('a', { from: 'do' });
+    await children.retry('a', { from: 'do', standing: ['ship'] });
+    await parents.retry('a', { from: 'do', standing: ['child'] });
     await t.resolves(resultOf(parents));
   },
 );
@@ -142,17 +142,20 @@ for (const hasRecord of [true, false])
     },
   );
 
-for (const [what, next, expectedCharges] of [
-  ['keeps a failed child whose data has only another order', { rooms: { Ely: 2, York: 1 }, id: 7 }, 1],
-  ['replaces a failed child whose data has changed', { id: 7, rooms: { York: 2, Ely: 1 } }, 2],
+for (const [statement, expected] of [
+  ['standing', ['old', 1]],
+  ['undone', ['new', 2]],
 ] as const)
-  t.test(`a retry with from ${what}`, async (t) => {
-    let data: unknown = { id: 7, rooms: { York: 1, Ely: 2 } };
-    const { parents, charges } = await failInChild(t, () => data);
-    data = next;
-    await parents.retry('a', { from: 'order' });
-    t.strictSame([await resultOf(parents), charges()], [next, expectedCharges]);
-  });
+  t.test(
+    `a retry with from ${statement === 'undone' ? 'replaces' : 'keeps'} a failed child that is ${statement}`,
+    async (t) => {
+      let data = 'old';
+      const { parents, charges } = await failInChild(t, () => data);
+      data = 'new';
+      await parents.retry('a', { from: 'order', [statement]: ['order'] });
+      t.strictSame([await resultOf(parents), charges()], expected);
+    },
+  );
 
 /** The job `a` fails while its child holds a room. */
 async function failBesideChild(t: Test, options: WorkOptions) {
@@ -185,7 +188,7 @@ t.test('a retry with from is refused until a running child has ended', async (t)
     async () => (await parents.get('a'))?.waits?.['room']?.outcome !== undefined,
     'the end of the child',
   );
-  await parents.retry('a', { from: 'pay' });
+  await parents.retry('a', { from: 'pay', standing: ['pay'] });
   await until(async () => effects.length === 3, 'the new child');
   t.strictSame(effects, ['reserve', 'release', 'reserve']);
 });

@@ -78,7 +78,7 @@ t.test(
     await queue.runNow('a');
     await t.rejects(resultOf(queue), /broken/);
     isBroken = false;
-    await queue.retry('a');
+    await queue.retry('a', { force: true });
     t.strictSame([await resultOf(queue), attempts], ['stopped', 1]);
   },
 );

@@ -63,7 +63,7 @@ t.test('an error is final once a later step has begun, until a retry names an ea
   await t.rejects(resultOf(queue), { message: /down/ });
   t.strictSame(effects, ['reserve', 'charge', 'release'], 'the failed compensation is repeated');
   await t.rejects(queue.retry('a'), { code: 'KVD_BAD_REQUEST', message: /'release'/ });
-  await queue.retry('a', { from: 'reserve' });
+  await queue.retry('a', { from: 'reserve', standing: ['charge'] });
   t.equal(await resultOf(queue), 'paid');
   t.strictSame(effects.slice(3), ['reserve', 'charge']);
 });

@@ -65,12 +65,12 @@ for (const [mode, options] of MODES) {
     await reaches(children, 'failed', 'car');
     await isAsked(children, 'hotel');
     await reaches(queue, 'suspended');
-    await children.cancel('hotel');
+    await children.cancel('hotel', { force: true });
     t.strictSame([await resultOf(queue), await skippedBy(queue)], [CANCELED, undefined]);
   });
 
   t.test(
-    `the history lists the calls whose errors a handler discards before it returns (${mode})`,
+    `the history lists the calls whose errors a handler discards before it throws (${mode})`,
     async (t) => {
       const handler = async (job: Job): Promise<unknown> => {
         await job.waitFor('x').catch(String);
@@ -80,15 +80,13 @@ for (const [mode, options] of MODES) {
           job.call('refund', 'refunds'),
         ]);
         await job.nonCancelable((job) => job.sleep('grace', 1));
-        return 'ended';
+        throw new Error('ended');
       };
       const queue = await start(t, handler, options);
       await waitsFor(queue, 'x');
       await queue.requestCancel('a');
-      t.strictSame(
-        [await resultOf(queue), await skippedBy(queue)],
-        ['ended', ['release', 'record', 'refund']],
-      );
+      await reaches(queue, 'failed');
+      t.strictSame(await skippedBy(queue), ['release', 'record', 'refund']);
     },
   );
 }
@@ -117,7 +115,7 @@ t.test('a child that has compensated is retried with its own `from`, and then it
   await reaches(queue, 'failed');
   await children.retry('car', { from: 'kvd:cancel' });
   await reaches(children, 'suspended', 'car');
-  await queue.retry('a', { from: 'kvd:cancel' });
+  await queue.retry('a', { from: 'kvd:cancel', standing: ['car'] });
   await waitsFor(queue, 'car');
   await children.signal('car', 'x', 'booked');
   t.equal(await resultOf(queue), 'booked');

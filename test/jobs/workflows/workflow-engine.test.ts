@@ -66,10 +66,10 @@ for (const [mode, options] of MODES) {
     await t.rejects(queue.retry('a'), { code: 'KVD_BAD_REQUEST', message: /'release'.*'from'/ });
     await t.rejects(queue.retry('a', { from: 'typo' }), { code: 'KVD_BAD_REQUEST', message: /'typo'/ });
     t.equal((await queue.get('a'))?.state, 'failed');
-    await queue.retry('a', { from: 'reserve' });
+    await queue.retry('a', { from: 'reserve', undone: ['charge'] });
     t.equal(await queue.result('a'), 'booked');
     t.strictSame(effects, ['reserve', 'charge 1']);
-    t.equal(keys.size, 4, 'the compensation may have undone both steps, so each has a new key');
+    t.equal(keys.size, 4, 'both steps have new keys');
   });
 
   t.test(`an error keeps its class, cause and fields, also from a child (${mode})`, async (t) => {
@@ -229,7 +229,7 @@ t.test('malformed records stop only their own job', async (t) => {
       const { state, postponed } = (await queue.get(id)) ?? {};
       return state === 'failed' || postponed !== undefined;
     }, `job ${id} to stop`);
-    await queue.cancel(id);
+    await queue.cancel(id, { force: true });
   }
   warnings.length = 0;
   t.strictSame(await others.history('unrelated'), []);

@@ -52,7 +52,8 @@ function hasCapturedMocks(): boolean {
   return [setTimeout, setInterval, setImmediate].some(({ name }) => name.startsWith('bound #'));
 }
 
-function captureTimers(): void {
+/** Takes the functions that `node:timers` has now. */
+export function captureTimers(): void {
   setTimeout = originalOf(timers, 'setTimeout');
   clearTimeout = originalOf(timers, 'clearTimeout');
   setInterval = originalOf(timers, 'setInterval');

@@ -126,6 +126,8 @@ const CAPABILITIES = {
   // Release 0.12.0
   /** A restored cluster numbers its leases from the time of the restore. */
   'numbered-leases': 14,
+  /** A job that has a compensation due is deleted only with `force`. */
+  'due-compensations': 14,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

@@ -22,6 +22,7 @@ export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './system-keyspace.js';
 export * from './queue/queues.js';
 export * from './queue/bulk-changes.js';
+export * from './queue/effects.js';
 export * from './queue/event-history.js';
 export * from './queue/job-options.js';
 export * from './queue/jobs-query.js';
@@ -101,7 +102,7 @@ export {
 } from './operations/job-events.js';
 export { type RecordStep, recordStepOperation, type StepRecorded } from './operations/record-step.js';
 export { checkChildGroup, waitDurationOf } from './operations/add-wait.js';
-export type { CancelJob, JobCanceled } from './operations/cancel-job.js';
+export type { CancelJob, CancelOptions, JobCanceled } from './operations/cancel-job.js';
 export type { MoveWait, WaitMoved } from './operations/move-wait.js';
 export type { JobSignaled, SignalJob } from './operations/signal-job.js';
 export type { WaitWithdrawn, WithdrawWait } from './operations/withdraw-wait.js';

@@ -508,6 +508,11 @@ export const SAMPLES: {
         bytes: '96 1d a171 a169 c3 07 09',
         level: 8,
       },
+      {
+        operation: { type: 'remove-job', ...theJob, state: 'ended', addedByRevision: 9, force: true },
+        bytes: '97 2b a171 a169 c3 07 09 c3',
+        level: 14,
+      },
     ],
     any: () =>
       record({
@@ -554,6 +559,12 @@ export const SAMPLES: {
         json: { cancel: { queue: 'q', id: 'i' } },
         bytes: '93 11 a171 a169',
         level: 7,
+      },
+      {
+        operation: { type: 'cancel-job', queue: 'q', id: 'i', force: true },
+        json: { cancel: { queue: 'q', id: 'i', force: true } },
+        bytes: '94 2a a171 a169 c3',
+        level: 14,
       },
     ],
     results: [

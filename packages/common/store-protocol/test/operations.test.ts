@@ -29,6 +29,7 @@ const COMMANDS = [
   { level: 9, before: '98 38 000000 90 90 91', after: '90' },
   { level: 10, before: '98 3b 000000 90 90 91', after: '90' },
   { level: 13, before: '98 3c 000000 90 90 91', after: '90' },
+  { level: 14, before: '98 3d 000000 90 90 91', after: '90' },
 ] as const;
 
 const samples: readonly (readonly [string, AnySample])[] = Object.entries(SAMPLES);

@@ -32,7 +32,8 @@ import { eraseJob, type EraseJobOptions } from './jobs/erase-job.js';
 import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { countJobs, listQueues, type QueueSummary } from './jobs/list-queues.js';
 import { jobQueryFor } from './jobs/operations.js';
-import { Queue, type TypedQueueOptions } from './jobs/queue.js';
+import { Queue } from './jobs/queue.js';
+import type { TypedQueueOptions } from './jobs/queue-options.js';
 import { Leases } from './lease.js';
 import { HANDSHAKE_MS } from './connection/first-connection.js';
 import { type OpenSocket, openSocket as openClientSocket } from './connection/link.js';
@@ -508,7 +509,7 @@ export class KvdClient {
       id: string,
       eraseOptions: EraseJobOptions<boolean>,
     ): Promise<EraseResult | ErasureCount> =>
-      eraseJob(caller, this, { type: 'job', queue: name, id }, eraseOptions);
+      eraseJob(caller, this, this.clusterVersion, { type: 'job', queue: name, id }, eraseOptions);
     return new Queue<Data, Result, Parsed>(
       this,
       jobQueryFor(caller, name),

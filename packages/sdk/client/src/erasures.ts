@@ -123,13 +123,14 @@ export async function erase<DryRun extends boolean>(
   caller: Caller,
   target: ErasureTarget,
   options: EraseOptions<DryRun>,
+  force = false,
 ): Promise<EraseResultOf<DryRun>> {
   checkEraseOptions(options);
   const refusal = partialObjectRefusal(target);
   if (refusal !== null) throw badRequest(refusal);
   const result = options.dryRun
     ? countKeys(caller, [target], options)
-    : commitErasure(caller, target, options);
+    : commitErasure(caller, { type: 'erase', target, ...(force && { force }) }, options);
   return (await result) as EraseResultOf<DryRun>;
 }
 
@@ -160,14 +161,14 @@ export async function countKeys(
 
 async function commitErasure(
   caller: Caller,
-  target: ErasureTarget,
+  command: { readonly type: 'erase'; readonly target: ErasureTarget; readonly force?: boolean },
   options: EraseOptions<boolean>,
 ): Promise<EraseResult> {
   const { wait, dryRun: _dryRun, ...mutationOptions } = options;
-  if (!wait) return caller.mutate({ type: 'erase', target }, asErased, mutationOptions);
+  if (!wait) return caller.mutate(command, asErased, mutationOptions);
   const timeoutMs = checkTimeout('timeoutMs', options.timeoutMs ?? DEFAULT_WAIT_MS);
   const deadlineMs = performance.now() + timeoutMs;
-  const result = await caller.mutate({ type: 'erase', target }, asErased, { ...mutationOptions, timeoutMs });
+  const result = await caller.mutate(command, asErased, { ...mutationOptions, timeoutMs });
   try {
     await pollUntilPurged(caller, result.id, deadlineMs, options.signal);
   } catch (error) {

@@ -28,6 +28,7 @@ export {
   type FailOptions,
   type JobCanceled,
   type JobChanged,
+  type CancelOptions,
   type JobChangeOptions,
   type JobHistoryEvent,
   type QueueOptions,
@@ -61,14 +62,15 @@ export type { StepContext, StepOptions } from './jobs/replay/step-options.js';
 export type { ErrorClass } from './jobs/replay/error-classes.js';
 export type {
   ClearOptions,
+  DeleteJobOptions,
   FailedJob,
   FailedOptions,
-  Queue,
   QueueSettings,
   RetryAllOptions,
   RetryOptions,
   TypedQueueOptions,
-} from './jobs/queue.js';
+} from './jobs/queue-options.js';
+export type { Queue } from './jobs/queue.js';
 export type { JobView, Schedule } from './jobs/job-view.js';
 export type { StandardSchema } from './jobs/schema.js';
 export type { ResultOptions } from './jobs/result.js';

@@ -5,6 +5,7 @@
 import { type Job, type KvdClient, op, PermanentError, type Queue, type Worker } from '@kvd/client';
 import { CALL_RECORD_PREFIX, NO_ORIGIN } from '@kvd/store-protocol';
 import { seededRandom } from '../../../support/random.js';
+import { adviceIn } from './explorer/advice.js';
 import { MemoryCluster } from './memory-cluster.js';
 
 export interface Violation {
@@ -160,7 +161,10 @@ class Trial {
       this.received.delete(path);
     }
     if (isReleased) for (const keys of [this.keyByPath, this.pathByKey]) keys.clear();
-    await queue.retry(ID, { from: name });
+    // The last command of a refusal says that the effects of the failed calls stand.
+    await queue
+      .retry(ID, { from: name })
+      .catch(({ message }: Error) => queue.retry(ID, adviceIn(message).at(-1)?.options));
   }
 
   private async startWorker(): Promise<void> {

@@ -409,6 +409,13 @@ const TYPES: readonly (CommandType | undefined)[] = [
   ),
   defineType('txn', 'session', txnCodec(versionOf('final-cancellation')), versionOf('final-cancellation')),
   defineType('txn', 'session', txnCodec(versionOf('clean-cancellation')), versionOf('clean-cancellation')),
+  defineType('txn', 'session', txnCodec(versionOf('due-compensations')), versionOf('due-compensations')),
+  defineType(
+    'erase',
+    'session',
+    { origin, target: erasureTargetCodec, force: bool('force') },
+    versionOf('due-compensations'),
+  ),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>
@@ -526,6 +533,7 @@ function typeNumberOf(command: Command): number {
   if (command.type === 'open-session' && command.principal) return OPEN_SESSION_WITH_PRINCIPAL;
   if (command.type === 'keyed' && command.fingerprint)
     return typeNumberAt('keyed', versionOf('keyed-requests'));
+  if (command.type === 'erase' && command.force !== undefined) return newestTypeNumber('erase');
   if (command.type === 'txn') return typeNumberOfTxn(command);
   if (command.type === 'lease-grant' && (command.id ?? command.leftMs) !== undefined)
     return LEASE_GRANT_WITH_ID;

@@ -166,8 +166,13 @@ type UnguardedCommand =
    * that keyspace's former name.
    */
   | { readonly type: 'compact-programs'; readonly revision: Revision }
-  /** Deletes the target's keys together with all their past values (ERASURE.md). It always creates a revision. */
-  | { readonly type: 'erase'; readonly origin: Origin; readonly target: ErasureTarget }
+  /** Deletes the target's keys together with all their past values (ERASURE.md). It always creates a revision. `force`: also a job with a compensation due. */
+  | {
+      readonly type: 'erase';
+      readonly origin: Origin;
+      readonly target: ErasureTarget;
+      readonly force?: boolean;
+    }
   /** Proposed by the leader when all members have purged their files of the erasures up to and including `through`. */
   | { readonly type: 'complete-erasures'; readonly through: ErasureId }
   /** Removes the oldest erasure records, up to and including `through`, as far as rule E6 allows. */

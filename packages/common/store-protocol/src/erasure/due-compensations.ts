@@ -1,19 +1,30 @@
-/** Keeps the erasure of a job from dropping a compensation. The client and the HTTP API share this. */
+/**
+ * Rule J22, for the steps of an erasure that precede its command: a dry run, and the relatives that only the history links to the job.
+ * The replicas check the command itself. The client and the HTTP API share this.
+ */
 import { KvdError } from '@kvd/protocol';
 import { jsonMembers } from '../json/json-scan.js';
 import { prefixEnd } from '../prefix.js';
-import { hasCancelRequest, type HistoryReader, readHistory } from '../queue/event-history.js';
-import { mayHaveToCompensate } from '../queue/pending-retry.js';
 import { QueueKeys } from '../queue/queue-changes.js';
-import { type JobName, Relatives } from '../queue/relatives.js';
-import { pendingRetryOf } from '../queue/reopen.js';
-import { NO_CALLS } from '../queue/step-records.js';
-import { COMPENSATION_RECORD, waitKey } from '../queue/waits.js';
+import type { JobName } from '../queue/relatives.js';
+import { NO_CALLS, parseStep } from '../queue/step-records.js';
+import {
+  CALL_RECORD_PREFIX,
+  CANCEL_REQUEST,
+  COMPENSATION_RECORD,
+  waitKey,
+  waitsPrefix,
+} from '../queue/waits.js';
 import type { ErasureTarget } from './erasures.js';
 import type { VersionReader } from './job-relatives.js';
 
-/** A job that has one of these keys has been dispatched. */
-const DISPATCH_KEYS = ['running', 'tries', 'crashes'] as const;
+/** Why a job is not deleted. */
+export function compensationDueMessage({ queue, id }: JobName): string {
+  return (
+    `job '${id}' of queue '${queue}' or one of its descendants has a compensation due, which a deletion would drop, so it was not deleted. ` +
+    "Wait until the job has ended, and retry it if its compensation has failed. To delete it regardless, pass 'force'"
+  );
+}
 
 /**
  * `targets` are a job and its relatives.
@@ -23,54 +34,42 @@ export async function checkNoCompensationDue(
   reader: VersionReader,
   targets: readonly ErasureTarget[],
 ): Promise<void> {
-  const read = historyReaderOf(reader);
   for (const target of targets)
-    if (target.type === 'job' && (await hasCompensationDue(read, target)))
-      throw new KvdError(
-        'KVD_BAD_REQUEST',
-        `job '${target.id}' of queue '${target.queue}' has a compensation due, which the erasure would drop. Nothing was done. ` +
-          "Wait until the job has ended, and retry it if its compensation has failed. To erase it regardless, pass 'force'",
-      );
+    if (target.type === 'job' && (await hasCompensationDue(reader, target)))
+      throw new KvdError('KVD_BAD_REQUEST', compensationDueMessage(target));
 }
 
-async function hasCompensationDue(read: HistoryReader, job: JobName): Promise<boolean> {
-  const keys = new QueueKeys(job.queue);
-  const valueOf = async (key: string): Promise<string | undefined> => {
-    for await (const { value } of read({ key })) return value;
-    return undefined;
-  };
-  const [isRequested, compensation] = await Promise.all([
-    hasCancelRequest(read, keys, job.id),
-    valueOf(keys.prefix + waitKey(job.id, COMPENSATION_RECORD)),
-  ]);
-  const failure = await valueOf(keys.keyOf('failed', job.id));
-  if (failure !== undefined) {
-    if (jsonMembers(failure).has('canceled')) return false;
-    const history = await readHistory(read, keys, job.id);
-    const retry = pendingRetryOf(history);
-    if (isRequested)
-      return retry?.uncompensated !== undefined || mayHaveToCompensate(new Relatives(read), job, history);
-    // Without the record of a retry, the job has lost its worker.
-    if (retry === undefined) return compensation !== undefined;
-    const { steps, waits } = retry.compensations ?? NO_CALLS;
-    return steps.length + waits.length > 0;
-  }
-  if (!isRequested && compensation === undefined) return false;
-  if ((await valueOf(keys.keyOf('done', job.id))) !== undefined) return false;
-  for (const kind of DISPATCH_KEYS) if ((await valueOf(keys.keyOf(kind, job.id))) !== undefined) return true;
-  const { steps, waits } = await readHistory(read, keys, job.id);
-  return steps.length > 0 || waits.length > (isRequested ? 1 : 0);
+async function hasCompensationDue(reader: VersionReader, { queue, id }: JobName): Promise<boolean> {
+  const keys = new QueueKeys(queue);
+  const has = async (key: string): Promise<boolean> => (await reader.get(Buffer.from(key))) !== undefined;
+  const failure = await reader.get(Buffer.from(keys.keyOf('failed', id)));
+  const isClean = failure !== undefined && jsonMembers(Buffer.from(failure.value).toString()).has('canceled');
+  if (isClean || (await has(keys.keyOf('done', id)))) return false;
+  if (await has(keys.prefix + waitKey(id, COMPENSATION_RECORD))) return true;
+  const request = keys.prefix + waitKey(id, CANCEL_REQUEST);
+  if (!(await has(request))) return hasEarlierCompensationDue(reader, keys, id, failure !== undefined);
+  for (const from of [keys.steps(id), keys.prefix + waitsPrefix(id)].map((prefix) => Buffer.from(prefix)))
+    for await (const { key } of reader.current({ from, to: prefixEnd(from) }))
+      if (Buffer.from(key).toString() !== request) return true;
+  const dispatches = (['running', 'tries', 'crashes'] as const).map((kind) => has(keys.keyOf(kind, id)));
+  return (await Promise.all(dispatches)).includes(true) && failure === undefined;
 }
 
-function historyReaderOf(reader: VersionReader): HistoryReader {
-  return async function* read(range) {
-    const from = Buffer.from('key' in range ? range.key : range.prefix);
-    const versions =
-      'key' in range ? [await reader.get(from)] : reader.current({ from, to: prefixEnd(from) });
-    for await (const version of versions) {
-      if (version === undefined) continue;
-      const { key, value, modRevision } = version;
-      yield { key: Buffer.from(key).toString(), value: Buffer.from(value).toString(), modRevision };
-    }
-  };
+/** A worker of release 0.11.0 never deletes its call record of a compensation, so the replicas ignore that. */
+async function hasEarlierCompensationDue(
+  reader: VersionReader,
+  keys: QueueKeys,
+  id: string,
+  hasFailed: boolean,
+): Promise<boolean> {
+  const record = Buffer.from(keys.prefix + waitKey(id, `${CALL_RECORD_PREFIX}compensation`));
+  if ((await reader.get(record)) === undefined) return false;
+  const from = Buffer.from(keys.steps(id));
+  let last = '';
+  for await (const { value } of reader.current({ from, to: prefixEnd(from) }))
+    last = Buffer.from(value).toString();
+  const { event } = parseStep(last) ?? {};
+  if (!hasFailed || event?.type !== 'retry') return true;
+  const { steps, waits } = event.compensations ?? NO_CALLS;
+  return steps.length + waits.length > 0;
 }

@@ -61,7 +61,7 @@ export function isIsolated(job: Attempt): boolean {
   return job.attempt > 1 && crashesOf(job).isolatedAttempt === job.attempt;
 }
 
-/** Whether the job has ended with a clean cancellation, and so needs nobody's attention (rule J18). */
+/** Whether the job has ended with a clean cancellation, and so needs nobody's attention (rule J21). */
 export function isCanceled({ state, notes }: Pick<StoredJob, 'state' | 'notes'>): boolean {
   return state === 'failed' && membersOf(notes).get('canceled') === 'true';
 }

@@ -78,7 +78,7 @@ export interface FailJob extends AttemptReference {
   readonly permanent: boolean;
   /** @internal The error with its class and fields, as JSON text for the job's parent, or empty. */
   readonly cause: string;
-  /** @internal Set if the job ends because it was asked to cancel, and has left nothing to undo (rule J18). */
+  /** @internal Set if the job ends because it was asked to cancel, and has left nothing to undo (rule J21). */
   readonly isCanceled?: boolean;
 }
 
@@ -142,6 +142,8 @@ export interface RemoveJob extends JobReference {
   readonly state: JobState | 'ended' | 'any';
   /** If not null, a job that was added after this revision stays. */
   readonly addedByRevision: number | null;
+  /** Whether the job is deleted even if it has a compensation due. */
+  readonly force?: boolean;
 }
 
 /** The ways in which a worker ends an attempt. */
@@ -200,7 +202,7 @@ export interface ReleaseJobOptions extends AttemptOptions {
   readonly delayMs?: number | undefined;
 }
 
-function checkFlag(name: string, value: unknown): boolean {
+export function checkFlag(name: string, value: unknown): boolean {
   if (typeof value === 'boolean') return value;
   throw new KvdError('KVD_BAD_REQUEST', `${name}: expected true or false`);
 }
@@ -303,7 +305,7 @@ function buildRequestCancel(queue: QueueReference, id: string, options?: JobChan
 }
 
 /** The parser of a JSON form that has the fields `queue`, `id` and the builder's options. */
-function readerOf<Operation>(
+export function readerOf<Operation>(
   build: (queue: string, id: string, options: object) => Operation,
   optionNames: readonly string[],
 ): (fields: JsonObject) => Operation {
@@ -441,12 +443,23 @@ export const runJobNow = {
   },
 } satisfies OperationDescription<RunJobNow, JobChanged>;
 
+const removalFields = {
+  ...jobFields,
+  state: stringEnum<RemoveJob['state']>('state of a job', [...JOB_STATES, 'ended', 'any']),
+  addedByRevision: optional(uint('revision')),
+};
+
 export const removeJob = {
-  ...describe<RemoveJob>(29, {
-    ...jobFields,
-    state: stringEnum<RemoveJob['state']>('state of a job', [...JOB_STATES, 'ended', 'any']),
-    addedByRevision: optional(uint('revision')),
-  }),
+  ...describe<RemoveJob>(29, removalFields),
+  encodings: [
+    {
+      number: 43,
+      clusterVersion: versionOf('due-compensations'),
+      fields: { ...removalFields, force: bool('force') },
+      matches: (operation) => operation.force !== undefined,
+    },
+    { number: 29, clusterVersion: versionOf('job-life-cycle'), fields: removalFields },
+  ],
   json: {},
   build: {},
 } satisfies OperationDescription<RemoveJob, JobChanged>;

@@ -48,6 +48,8 @@ export async function retryInOrder(
 /** How `clearJobs()` reaches a queue. */
 export interface QueueAccess {
   readonly queue: string;
+  /** True if jobs that have a compensation due are removed too. */
+  readonly force: boolean;
   /** A linearizable read. */
   readonly read: (query: JobsQuery) => Promise<JobsPage>;
   /** Applies the operations in one transaction. */
@@ -89,6 +91,7 @@ export async function clearJobs(
           required: false,
           state: state ?? 'any',
           addedByRevision,
+          ...(access.force && { force: true }),
         } as const;
         count += await remove(
           access,

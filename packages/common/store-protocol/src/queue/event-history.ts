@@ -8,7 +8,7 @@
  */
 import { joinJsonMembers, jsonMembers, parseRecordJson } from '../json/json-scan.js';
 import type { QueueKeys } from './queue-changes.js';
-import { callEventOf, ERRORS_SUFFIX, parseStep, type StepRecord } from './step-records.js';
+import { callEventOf, callIdOf, ERRORS_SUFFIX, parseStep, type StepRecord } from './step-records.js';
 import {
   CANCEL_REQUEST,
   WAIT_OUTCOMES,
@@ -232,8 +232,7 @@ export function listEvents(history: StoredHistory): ListedEvent[] {
     if (wait !== undefined)
       return backoffs.has(wait.name) ? [] : { name: wait.name, entry, fields: waitFields(wait) };
     if (step.event?.type === 'retry' || latest.get(identityOf(step)) !== step) return [];
-    const name = callEventOf(step)?.call ?? step.name.replace(/#errors$/, '');
-    return { name, entry, fields: stepFields(step) };
+    return { name: callIdOf(step), entry, fields: stepFields(step) };
   });
 }
 

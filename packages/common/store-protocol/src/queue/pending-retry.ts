@@ -16,7 +16,7 @@ import { callEventOf, type ReopenedCalls, type RetryEvent } from './step-records
 import { CANCEL_REQUEST, waitKey } from './waits.js';
 
 /**
- * What the next run of the job reopens, if anything. A job that needs `from` is replayed, and fails as before (rule R4). An HTTP worker has no
+ * What the next run of the job reopens, if anything. A job that needs `from` is replayed, and fails as before (rule R3). An HTTP worker has no
  * engine that would keep it from repeating a call after a cancellation, so its failures stay.
  */
 export function dueRetryOf(

@@ -140,8 +140,9 @@ export class QueueKeys {
   /**
    * The transaction with which an operator changes a job. `hasChangedJob()` tells whether it has had its effect.
    * @param onlyInState limits `remove` to a job in this state
+   * @param force lets a deletion drop a compensation
    */
-  change(command: JobCommand, id: string, onlyInState?: JobState): TxnParts {
+  change(command: JobCommand, id: string, onlyInState?: JobState, force = false): TxnParts {
     // The operations refuse an invalid id, whereas the caller expects to hear that there is no such job.
     if (!isJobId(id)) return txn([]);
     const { queue } = this;
@@ -152,10 +153,11 @@ export class QueueKeys {
       required: false,
       state,
       addedByRevision: null,
+      ...(force && { force }),
     });
     switch (command) {
       case 'cancel':
-        return txn([], op.cancel(queue, id));
+        return txn([], op.cancel(queue, id, { force }));
       case 'remove':
         return txn([], removal(onlyInState ?? 'any'));
       case 'drop':

@@ -1,5 +1,5 @@
 /**
- * How the request `queues` counts the clean cancellations of one queue (rule J18). Only this file knows how they travel.
+ * How the request `queues` counts the clean cancellations of one queue (rule J21). Only this file knows how they travel.
  *
  * A row of the response has a fixed length, so they are the field `failed` of a second row. A replica that has no such jobs sends none.
  */

@@ -1,6 +1,6 @@
 /** Reads what a retry has to know about the ancestors and the children of a failed job. */
 import { KvdError } from '@kvd/protocol';
-import { parseRecordJson } from '../json/json-scan.js';
+import { jsonMembers, parseRecordJson } from '../json/json-scan.js';
 import {
   type HistoryReader,
   parseStoredWait,
@@ -23,6 +23,10 @@ export interface Child extends JobName {
   /** True if it names this call as its parent's (rule J15). */
   readonly isLinked: boolean;
   readonly isGone: boolean;
+  /** True if it has ended with a clean cancellation. */
+  readonly isClean: boolean;
+  /** True if it has been retried by itself since the call failed. */
+  readonly hasRunSince: boolean;
   /** Undefined unless it is still failed, and may be read. */
   readonly history: StoredHistory | undefined;
 }
@@ -48,6 +52,11 @@ export class Relatives {
 
   async hasParent(job: JobName): Promise<boolean> {
     return Boolean(await this.valueOf(linkKey(job)));
+  }
+
+  /** True if the job has ended with a clean cancellation. */
+  async isClean({ queue, id }: JobName): Promise<boolean> {
+    return jsonMembers((await this.valueOf(new QueueKeys(queue).keyOf('failed', id))) ?? '').has('canceled');
   }
 
   /** True if a structured workflow has called a child in this job. */
@@ -91,10 +100,14 @@ export class Relatives {
       this.valueOf(linkKey(call)),
       this.valueOf(keys.keyOf('failed', call.id)),
     ]);
+    const fields = jsonMembers(failure ?? '');
+    const isGone = failure === '' && (await this.valueOf(keys.keyOf('job', call.id))) === '';
     return {
       ...call,
       isLinked: link === linkValue(parent, call.wait.name, 'failed'),
-      isGone: failure === '' && (await this.valueOf(keys.keyOf('job', call.id))) === '',
+      isGone,
+      isClean: fields.has('canceled'),
+      hasRunSince: failure === '' ? !isGone : Number(fields.get('failedMs')) > (call.wait.endMs ?? 0),
       history: failure ? await readHistory(this.read, keys, call.id) : undefined,
     };
   }

@@ -1,10 +1,9 @@
 /** Builds the transactions with which a retry forgets outcomes of a job's history (WORKFLOWS.md, "Retries"). No I/O. */
 import { KvdError } from '@kvd/protocol';
-import { joinJsonMembers } from '../json/json-scan.js';
 import { JOB_STEPS_MAX, SIGNAL_NAME_BYTES_MAX } from '../limits.js';
 import { op, type TxnOperation } from '../operations/operations.js';
+import { failedCallsIn, standingIn } from './effects.js';
 import {
-  isStepResult,
   type ListedEvent,
   listEvents,
   orderedEntries,
@@ -13,17 +12,18 @@ import {
   type StoredWait,
   typeOfWait,
 } from './event-history.js';
-import type { QueueKeys } from './queue-changes.js';
+import { QueueKeys } from './queue-changes.js';
 import {
   APPLIED_RETRY,
   baseNameOf,
   callEventOf,
   NESTED_STEP_SEPARATOR,
   PATCH_STEP_PREFIX,
-  REPETITIONS_STEP,
   repetitionsIn,
+  repetitionsRecord,
   RETRY_STEP,
   type RetryEvent,
+  type StepRecord,
   stepValue,
 } from './step-records.js';
 import { CANCEL_REQUEST } from './waits.js';
@@ -46,6 +46,12 @@ export function pendingRetryOf({ steps }: StoredHistory): RetryEvent | undefined
 
 export function cancelRequestIn({ waits }: StoredHistory): StoredWait | undefined {
   return waits.find(({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined);
+}
+
+/** True if nothing has reacted to the job's request to cancel, so that a retry from there forgets no success. */
+export function isRequestUnanswered(history: StoredHistory): boolean {
+  const retry = pendingRetryOf(history);
+  return retry?.needsFrom === false && retry.waits.includes(CANCEL_REQUEST);
 }
 
 /** What follows the first outcome that the retry reopens, including the pending waits. The handler may get there in another order. */
@@ -80,57 +86,55 @@ export function applyRetry(
 ): TxnOperation[][] {
   const record = history.steps.at(-1) as StoredStep;
   const isForgotten = reopenedBy(retry);
-  const obsolete = obsoleteCutOffsIn(history);
-  const steps = history.steps.filter((step) => isForgotten({ step }) || obsolete.has(step));
-  const waits = history.waits.filter((wait) => isForgotten({ wait }));
+  const { steps, waits } = reopenedIn(history, retry);
   // The record stays if the handler may now pass over outcomes that followed the reopened ones, and no earlier one says so.
   const others = orderedEntries(history).filter(({ step }) => step !== record);
-  const later = others.slice(Math.max(0, others.findIndex(isForgotten)));
+  const first = others.findIndex(isForgotten);
+  const later = others.slice(Math.max(0, first));
   const isFollowed = later.some((each) => !isForgotten(each));
   // A retry from the request has already removed that, so its place is unknown.
-  const laterPatches = (retry.waits.includes(CANCEL_REQUEST) ? others : later).flatMap(({ step }) =>
+  const waived = retry.waits.includes(CANCEL_REQUEST) ? others : first < 0 ? [] : later;
+  const laterPatches = waived.flatMap(({ step }) =>
     step?.name.startsWith(PATCH_STEP_PREFIX) ? step.name : [],
   );
   const lastSequence = history.waits.reduce((highest, { sequence = 0 }) => Math.max(highest, sequence), 0);
-  const applied = stepValue({ ...record, event: { ...APPLIED_RETRY, lastSequence, laterPatches } });
-  const last =
-    isFollowed || isCanceled ? op.put(record.key as string, applied) : op.delete(record.key as string);
-  return inTransactions([...forget(job, history, steps, waits), last]);
+  // Rule J21: the failures are forgotten, but their effects may stand.
+  const known = standingIn(history);
+  const standing = [...new Set([...known, ...failedCallsIn({ steps, waits })])];
+  const applied = { ...record, event: { ...APPLIED_RETRY, lastSequence, laterPatches, standing } };
+  const remains =
+    isFollowed || isCanceled ? applied : standing.length > known.length && repetitionsRecord(standing);
+  const last = remains ? op.put(record.key as string, stepValue(remains)) : op.delete(record.key as string);
+  return inTransactions([...forget(job, history, [...steps, ...obsoleteCutOffsIn(history)], waits), last]);
 }
 
-/** If the worker has said what to reopen, the next one does it. Otherwise, reopens the failures that nothing has followed. */
-export function reopenFailure(
-  keys: QueueKeys,
-  job: ReopenedJob,
-  history: StoredHistory,
-  isParent: boolean,
-): TxnOperation[] {
-  if (pendingRetryOf(history) !== undefined) return [];
-  const failures = trailingFailuresOf(history);
-  // Rule J17: the call of a structured parent keeps its child if the next worker reopens it.
-  if (isParent && failures.waits.length > 0) return storeRetry(keys, job, history, retryEventFor(failures));
-  return forget(job, history, failures.steps, failures.waits);
+/** The outcomes that this record of a retry reopens. */
+export function reopenedIn(history: StoredHistory, retry: RetryEvent): StoredHistory {
+  const isReopened = reopenedBy(retry);
+  return {
+    steps: history.steps.filter((step) => isReopened({ step })),
+    waits: history.waits.filter((wait) => isReopened({ wait })),
+  };
 }
 
 /** Has the next worker reopen these calls, in place of any that the last one has recorded. Without room for that, reopens them now. */
-export function storeRetry(
-  keys: QueueKeys,
-  job: ReopenedJob,
-  history: StoredHistory,
-  event: RetryEvent,
-): TxnOperation[] {
-  const last = Number(history.steps.at(-1)?.key?.slice(keys.steps(job.id).length) ?? 0);
-  const number = pendingRetryOf(history) === undefined ? last + 1 : last;
-  if (number <= JOB_STEPS_MAX)
-    return [op.put(keys.step(job.id, number), stepValue({ name: RETRY_STEP, result: 'null', event }))];
-  const isReopened = reopenedBy(event);
-  const steps = history.steps.filter((step) => isReopened({ step }));
-  return forget(
-    job,
-    history,
-    steps,
-    history.waits.filter((wait) => isReopened({ wait })),
-  );
+export function storeRetry(job: ReopenedJob, history: StoredHistory, event: RetryEvent): TxnOperation[] {
+  const kept = pendingRetryOf(history) === undefined ? history.steps : history.steps.slice(0, -1);
+  const put = appendSteps(job, kept, [{ name: RETRY_STEP, result: 'null', event }]);
+  const { steps, waits } = reopenedIn(history, event);
+  return put ?? forget(job, history, steps, waits);
+}
+
+/** Stores the records behind the steps `kept`. Returns undefined if the job has no room for them. */
+export function appendSteps(
+  { queue, id }: ReopenedJob,
+  kept: readonly StoredStep[],
+  records: readonly StepRecord[],
+): ReturnType<typeof op.put>[] | undefined {
+  const keys = new QueueKeys(queue);
+  const last = Number(kept.at(-1)?.key?.slice(keys.steps(id).length) ?? 0);
+  if (last + records.length > JOB_STEPS_MAX) return undefined;
+  return records.map((record, index) => op.put(keys.step(id, last + index + 1), stepValue(record)));
 }
 
 /**
@@ -156,16 +160,6 @@ export function forcedRetryOf(history: StoredHistory): RetryEvent | undefined {
     steps: [...failures.flatMap(({ entry }) => entry.step ?? []), ...trailing.steps],
     waits: [...failures.flatMap(({ entry }) => entry.wait ?? []), ...trailing.waits],
   });
-}
-
-/** Removes the request to cancel, and nothing else. */
-export function forgetRequest(job: ReopenedJob, history: StoredHistory): TxnOperation[] {
-  return forget(
-    job,
-    history,
-    [],
-    history.waits.filter(({ name }) => name === CANCEL_REQUEST),
-  );
 }
 
 /** The event that has the next worker reopen these failures. */
@@ -201,13 +195,13 @@ export function trailingFailuresOf(history: StoredHistory): StoredHistory {
   return { steps: isChildLater ? [] : steps, waits };
 }
 
-/** Forgets an outcome and all later ones, and the pending waits. An earlier request to cancel stays, so that a compensation can be repeated. */
-export function reopenFrom(
+/** An outcome and all later ones, and the pending waits. An earlier request to cancel stays, so that a compensation can be repeated. */
+export function outcomesFrom(
   job: ReopenedJob,
   history: StoredHistory,
   from: string,
   isParent: boolean,
-): TxnOperation[] {
+): StoredHistory {
   const first = listEvents(history).find(({ name }) => name === from)?.entry;
   if (first === undefined)
     throw new KvdError('KVD_BAD_REQUEST', `the history of job '${job.id}' has no outcome named '${from}'`);
@@ -240,59 +234,14 @@ export function reopenFrom(
       .flatMap((step) => [step.name, callEventOf(step)?.call ?? step.name]),
   );
   const obsolete = obsoleteCutOffsIn(history);
-  const retry = pendingRetryOf(history);
-  if (retry?.needsFrom || retry?.isCanceled) obsolete.add(history.steps.at(-1) as StoredStep);
+  if (pendingRetryOf(history) !== undefined) obsolete.add(history.steps.at(-1) as StoredStep);
   const steps = history.steps.filter((step) => {
     const [outer = ''] = (callEventOf(step)?.call ?? step.name).split(NESTED_STEP_SEPARATOR);
     return (
       !kept.has(step) || obsolete.has(step) || !(ended.has(outer) || ended.has(callEventOf(step)?.call ?? ''))
     );
   });
-  const waits = history.waits.filter((wait) => !kept.has(wait));
-  const replaced = steps.find(({ key }) => key !== null);
-  const others = steps.map((step) => (step === replaced ? { ...step, key: null } : step));
-  const counts =
-    replaced === undefined ? [] : [op.put(replaced.key as string, repetitionsAfter(history, steps))];
-  return [...counts, ...forget(job, history, others, waits, first.wait)];
-}
-
-/**
- * Rule R5. A step whose success is forgotten is meant to have its effect again, so it needs another idempotency key. So does a failed step
- * that may have been compensated. Any other failed step keeps its key, because an effect that it has had unnoticed still stands.
- */
-function repetitionsAfter(history: StoredHistory, forgotten: readonly StoredStep[]): string {
-  const idOf = (step: StoredStep): string => callEventOf(step)?.call ?? step.name;
-  const isForgotten = new Set(forgotten);
-  const kept = new Set(history.steps.filter((step) => !isForgotten.has(step)).map(idOf));
-  const undone = compensatedStepsIn(history).filter((call) => !kept.has(call));
-  const counts = repetitionsIn(history.steps);
-  for (const call of new Set([...forgotten.filter(isStepResult).map(idOf), ...undone]))
-    counts.set(call, (counts.get(call) ?? 0) + 1);
-  const result = joinJsonMembers(
-    [...counts].flatMap(([call, count]) => (count > 0 ? [[call, String(count)] as const] : [])),
-  );
-  return stepValue({ name: REPETITIONS_STEP, result, event: APPLIED_RETRY });
-}
-
-/**
- * The failed steps that may have been compensated. The record of release 0.10.0 has only the reactions. A job that has failed by losing its
- * worker has no record, so any later success may be a compensation.
- */
-function compensatedStepsIn(history: StoredHistory): readonly string[] {
-  const retry = pendingRetryOf(history);
-  if (retry?.compensated !== undefined) return retry.compensated;
-  const events = listEvents(history);
-  const isReaction = ({ name, entry: { step, wait } }: ListedEvent): boolean =>
-    retry?.reactions.includes(name) ?? (step === undefined ? wait.outcome === 'done' : isStepResult(step));
-  const compensations = new Set(retry?.compensations?.steps);
-  return events
-    .slice(0, Math.max(0, events.findLastIndex(isReaction)))
-    .flatMap(({ name, entry: { step } }) => {
-      const { error, lost } = (step && callEventOf(step)) ?? {};
-      const isCompensation = compensations.has(name) && retry?.reactions.includes(name);
-      // A worker that has seen only the failure of a canceled branch, and no call after it, stores no record either.
-      return error === undefined || isCompensation || (lost && retry === undefined) ? [] : name;
-    });
+  return { steps, waits: history.waits.filter((wait) => !kept.has(wait)) };
 }
 
 /** The records of steps that a release had cut off, once all those have an outcome. Without the outcomes, they would count again. */
@@ -308,15 +257,15 @@ function obsoleteCutOffsIn({ steps }: StoredHistory): Set<StoredStep> {
 }
 
 /**
- * The waits give their signals back, except `first`: going back to a wait is a request for another signal. The steps go last
+ * The waits give their signals back, except the one named `first`: going back to a wait is a request for another signal. The steps go last
  * and in order, so that the record of a retry stays until everything else is forgotten.
  */
-function forget(
+export function forget(
   job: ReopenedJob,
   history: StoredHistory,
   steps: readonly StoredStep[],
   waits: readonly StoredWait[],
-  first?: StoredWait,
+  first?: string,
 ): TxnOperation[] {
   const backoffs = new Set(steps.map((step) => callEventOf(step)?.backoff));
   const allWaits = [...history.waits.filter(({ name }) => backoffs.has(name)), ...waits];
@@ -327,7 +276,7 @@ function forget(
         type: 'withdraw-wait',
         wait: { ...job, name },
         signal:
-          name === first?.name || Buffer.byteLength(signal) > SIGNAL_NAME_BYTES_MAX || signal === ''
+          name === first || Buffer.byteLength(signal) > SIGNAL_NAME_BYTES_MAX || signal === ''
             ? null
             : signal,
         reopens: true,

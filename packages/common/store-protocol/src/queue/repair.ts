@@ -3,45 +3,54 @@
  * The client and the HTTP API share this.
  *
  * Rule R1: a canceled job is retried only to compensate, unless the retry names the request, as its `from` or its `revoke`.
- * Rule R3: a retry that cannot change anything is refused, and the error names the job and the option that would.
- * Rule R4: only `from` repeats an effect under a new key, and only `from` or `force` continues behind a step that may have been undone.
+ * Rule R3: a retry that cannot help, or that would go on behind a compensation, is refused. The error shows the commands that would help.
  */
-import { KvdError } from '@kvd/protocol';
 import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { jsonMembers } from '../json/json-scan.js';
-import type { TxnOperation } from '../operations/operations.js';
+import { op, type TxnOperation } from '../operations/operations.js';
+import { callsInDoubt, type Effects, readEffects, successesIn } from './effects.js';
 import {
   hasCancelRequest,
   type HistoryReader,
-  isStepResult,
   listEvents,
   readHistory,
   type StoredHistory,
   type StoredWait,
   typeOfWait,
 } from './event-history.js';
+import { type KeyRenewal, keyRenewalOf, type Statements } from './key-renewal.js';
 import { compensationsOf, mayHaveToCompensate } from './pending-retry.js';
-import type { QueueKeys } from './queue-changes.js';
-import { type JobName, Relatives } from './relatives.js';
+import { QueueKeys } from './queue-changes.js';
 import {
+  childIsGone,
+  listOf,
+  mustGoBack,
+  needsStatements,
+  type Obstacle,
+  possibleCompensationsOf,
+  refusal,
+  refusalFor,
+  Timeline,
+} from './refusals.js';
+import { type Child, type JobName, Relatives } from './relatives.js';
+import {
+  appendSteps,
   cancelRequestIn,
   forcedRetryOf,
-  forgetRequest,
+  forget,
   inTransactions,
+  isRequestUnanswered,
+  outcomesFrom,
   pendingRetryOf,
+  reopenedIn,
   type ReopenedJob,
-  reopenFailure,
-  reopenFrom,
   retryEventFor,
   storeRetry,
   trailingFailuresOf,
 } from './reopen.js';
-import { callEventOf, type ReopenedCalls, type RetryEvent } from './step-records.js';
-import { CANCEL_REQUEST } from './waits.js';
-
-const NAMES_SHOWN_MAX = 5;
-const AND_REVOKE = `, and 'revoke' set to '${CANCEL_REQUEST}'`;
+import { callIdOf, type ReopenedCalls, type RetryEvent } from './step-records.js';
+import { CANCEL_REQUEST, waitKey } from './waits.js';
 
 /** How `prepareRetry()` reaches a queue. */
 export interface RetryAccess {
@@ -55,17 +64,32 @@ export interface RetryAccess {
 /** `all` is a plain retry that skips children and canceled jobs, unless they have a compensation to repeat. */
 export type RetryMode = { readonly type: 'plain' | 'all' | 'force' } | RetryFrom;
 
-interface RetryFrom {
+interface RetryFrom extends Statements {
   readonly type: 'from';
   readonly from: string;
-  /** True if the job may forget a request to cancel. */
-  readonly mayRevoke: boolean;
+  /** True if the job is to forget its request to cancel. */
+  readonly revokes: boolean;
   /** True if the operator says that the steps ahead of the request to cancel have not been undone. */
   readonly isForced: boolean;
 }
 
 /** @throws KvdError KVD_BAD_REQUEST */
-export function retryModeOf(from: unknown, force: unknown = false, revoke?: unknown): RetryMode {
+export function retryModeOf(
+  options: {
+    readonly [Name in 'from' | 'force' | 'revoke' | keyof Statements]?: unknown;
+  },
+): RetryMode {
+  const { from, force = false, revoke } = options;
+  const namesIn = (option: keyof Statements): readonly string[] => {
+    const names = options[option] ?? [];
+    if (!Array.isArray(names) || !names.every((name) => typeof name === 'string'))
+      throw refusal(`${option}: expected a list of the names of steps or children`);
+    if (names.length > 0 && from === undefined) throw refusal(`${option}: expected together with 'from'`);
+    return names;
+  };
+  const [undone, standing] = [namesIn('undone'), namesIn('standing')];
+  const both = undone.find((name) => standing.includes(name));
+  if (both !== undefined) throw refusal(`'${both}' cannot be both undone and standing`);
   if (revoke !== undefined && (revoke !== CANCEL_REQUEST || from === undefined))
     throw refusal(`revoke: expected '${CANCEL_REQUEST}', together with 'from'`);
   if (typeof force !== 'boolean') throw refusal('force: expected true or false');
@@ -75,16 +99,8 @@ export function retryModeOf(from: unknown, force: unknown = false, revoke?: unkn
     throw refusal(
       `'force' repeats only the failed call, so it cannot be combined with 'from', unless that is '${CANCEL_REQUEST}'`,
     );
-  return { type: 'from', from, mayRevoke: from === CANCEL_REQUEST || revoke !== undefined, isForced: force };
-}
-
-/** A job that would fail again, and what it needs instead. */
-interface Obstacle {
-  readonly job: JobName;
-  readonly problem: string;
-  readonly remedy: string;
-  /** True if somebody has canceled or deleted a job on purpose. */
-  readonly isDeliberate: boolean;
+  const revokes = from === CANCEL_REQUEST || revoke !== undefined;
+  return { type: 'from', from, revokes, isForced: force, undone, standing };
 }
 
 interface FailedJob {
@@ -132,130 +148,212 @@ async function isSkippedChild({ read, keys }: RetryAccess, job: JobName, failure
 
 /** Returns null if the job is skipped. */
 async function operationsFor(failed: FailedJob, mode: RetryMode): Promise<TxnOperation[] | null> {
-  const { job, history, access, relatives } = failed;
-  const isParent = history.waits.some(({ child }) => child) && (await relatives.isStructuredParent(job));
-  if (mode.type === 'from') return goBack(failed, mode, isParent);
+  const { job, history } = failed;
+  if (mode.type === 'from') return goBack(failed, mode);
   const request = cancelRequestIn(history);
   const forced = mode.type === 'force' ? forcedRetryOf(history) : undefined;
-  if (request === undefined) {
-    const obstacle = await obstacleToResuming(failed, forced ?? retryOf(history));
-    if (obstacle?.isDeliberate && mode.type === 'all') return null;
-    if (obstacle !== undefined) throw refusalFor(job, obstacle);
-  } else if (mode.type === 'all' && !(await hasLeftEffects(failed))) return null;
-  else await checkCompensation(failed, request, mode);
-  return forced === undefined
-    ? reopenFailure(access.keys, job, history, isParent)
-    : storeRetry(access.keys, job, history, forced);
-}
-
-/** `retryAll()` either retries such a canceled job, or reports it. */
-async function hasLeftEffects({ job, history, access }: FailedJob): Promise<boolean> {
-  if (pendingRetryOf(history)?.uncompensated !== undefined) return true;
-  return mayHaveToCompensate(new Relatives(access.read), job, history);
+  const retry = forced ?? retryOf(history);
+  if (forced !== undefined && new Timeline(history).hasUndoneAnything)
+    throw refusalFor(job, mustGoBack(job, history));
+  const obstacle = await (request === undefined
+    ? obstacleToResuming(failed, retry)
+    : obstacleToCompensating(failed, request, mode));
+  if (obstacle?.isDeliberate && mode.type === 'all') return null;
+  if (obstacle !== undefined) throw refusalFor(job, obstacle);
+  const isStored = retry === pendingRetryOf(history);
+  return isStored || (!forced && retry.steps.length + retry.waits.length === 0)
+    ? []
+    : storeRetry(job, history, retry);
 }
 
 async function obstacleToResuming(failed: FailedJob, retry: RetryEvent): Promise<Obstacle | undefined> {
-  const { job, history, relatives } = failed;
+  const { job, history, access, relatives } = failed;
   const ancestor = await relatives.canceledAncestorOf(job);
   if (ancestor !== undefined) {
+    const obstacle = mustGoBack(
+      ancestor,
+      await readHistory(access.read, new QueueKeys(ancestor.queue), ancestor.id),
+    );
     const problem = `was canceled, and so is its descendant '${job.id}'`;
-    return {
-      job: ancestor,
-      problem,
-      remedy: `to compensate, or ${fromUndoneStep([])}${AND_REVOKE}`,
-      isDeliberate: true,
-    };
+    return { ...obstacle, problem, remedy: `to compensate, or ${obstacle.remedy}`, isDeliberate: true };
   }
-  const below = await obstacleAmong(relatives, job, history, retry.forced ?? retry);
-  return retry.needsFrom ? withDescendant(hasReacted(job, history, retry), below) : below;
+  return retry.needsFrom
+    ? mustGoBack(job, history)
+    : obstacleAmong(relatives, job, history, retry.forced ?? retry);
 }
 
-/** A retry with `from` may be accepted although a child is in its way (see `goBack()`), so its advice names that child. */
-function withDescendant(own: Obstacle, below: Obstacle | undefined): Obstacle {
-  if (below === undefined || below.job === own.job) return own;
-  const advice =
-    `. Child ${describe(below.job)} ${below.problem}. Unless it will be called with other data or not at all, ` +
-    `first retry that ${below.remedy}`;
-  return { ...own, remedy: own.remedy + advice };
-}
-
-/** Rule R1. */
-async function checkCompensation(failed: FailedJob, request: StoredWait, mode: RetryMode): Promise<void> {
-  const { job, history, access, relatives } = failed;
+/** Rule R1. `retryAll()` reports a canceled job that needs a person, and skips one that has nothing left to undo. */
+async function obstacleToCompensating(
+  { job, history, access, relatives }: FailedJob,
+  request: StoredWait,
+  mode: RetryMode,
+): Promise<Obstacle | undefined> {
   const retry = retryOf(history);
-  const canceled = wasCanceled(job, history);
-  if (mode.type === 'force') throw refusalFor(job, canceled);
-  if (!(await mayHaveToCompensate(new Relatives(access.read), job, history))) {
-    const doubt =
-      retry.uncompensated === undefined
-        ? ''
-        : `, but its step '${retry.uncompensated}' has, and may have had its effect: check that, and then drop the job`;
-    throw refusalFor(job, { ...canceled, problem: `was canceled, and no compensation has failed${doubt}` });
+  const canceled = mustGoBack(job, history);
+  if (mode.type === 'force') return canceled;
+  if (await mayHaveToCompensate(new Relatives(access.read), job, history)) {
+    const obstacle = await obstacleAmong(relatives, job, history, compensationsOf(history, retry, request));
+    return obstacle && { ...obstacle, isDeliberate: false };
   }
-  const compensations = compensationsOf(history, retry, request);
-  const obstacle = await obstacleAmong(relatives, job, history, compensations);
-  if (obstacle !== undefined) throw refusalFor(job, obstacle);
+  const doubts = callsInDoubt(await readEffects(access.read, job, history));
+  if (doubts.length === 0)
+    // A child has completed its compensation since, so another run ends cleanly.
+    return retry.mayBeClean && !(await relatives.isClean(job))
+      ? undefined
+      : { ...canceled, problem: 'was canceled, and no compensation has failed', isDeliberate: true };
+  const problem =
+    `was canceled, and has no compensation to repeat. But ${listOf(doubts)} failed, may have had an effect, and no step with 'undoes' has undone that. ` +
+    "Check it, and then drop the job with 'force'";
+  return { ...canceled, problem, isDeliberate: false };
 }
 
-async function goBack(
-  failed: FailedJob,
-  { from, mayRevoke, isForced }: RetryFrom,
-  isParent: boolean,
-): Promise<TxnOperation[]> {
-  const { job, history, relatives } = failed;
+async function goBack(failed: FailedJob, mode: RetryFrom): Promise<TxnOperation[]> {
+  const { job, history, access, relatives } = failed;
   const retry = pendingRetryOf(history);
-  // If nothing has been undone, the steps that have succeeded despite the request keep their outcomes.
-  if (from === CANCEL_REQUEST && retry?.waits.includes(from) && !retry.needsFrom) {
-    const obstacle = await obstacleInChildren(relatives, job, waitsAmong(history, retry));
-    if (obstacle !== undefined) throw refusalFor(job, obstacle);
-    return forgetRequest(job, history);
-  }
-  const operations = reopenFrom(job, history, from, isParent);
-  if (from === CANCEL_REQUEST && !isForced) checkNothingUndone(job, history);
-  const events = listEvents(history).map(({ name, entry }) => ({ name, ...entry }));
-  const forgotten = events.slice(events.findIndex(({ name }) => name === from));
-  const revokes = forgotten.some(({ name }) => name === CANCEL_REQUEST);
-  if (revokes && !mayRevoke)
-    throw refusal(
-      `job '${job.id}' was canceled after '${from}', and this retry would revoke that. Nothing was done. ` +
-        `If the job is to run again despite its cancellation, also set 'revoke' to '${CANCEL_REQUEST}'`,
-    );
-  const staysCanceled = cancelRequestIn(history) && !revokes;
-  // After another result, a child may be called with other data, and is then replaced (rule J17).
-  const firstResult = forgotten.findIndex(({ step, wait }) =>
-    step === undefined ? wait?.outcome !== 'failed' && wait?.outcome !== 'canceled' : isStepResult(step),
-  );
-  const repeated = forgotten
-    .slice(0, firstResult < 0 ? undefined : firstResult)
-    .flatMap(({ wait }) => wait ?? []);
-  const obstacle = staysCanceled ? undefined : await obstacleInChildren(relatives, job, repeated);
+  const effects = await readEffects(access.read, job, history);
+  if (mode.from === CANCEL_REQUEST && isRequestUnanswered(history)) return revokeOnly(failed, mode, effects);
+  const isParent = history.waits.some(({ child }) => child) && (await relatives.isStructuredParent(job));
+  const forgotten = outcomesFrom(job, history, mode.from, isParent);
+  const revokes = forgotten.waits.some(({ name }) => name === CANCEL_REQUEST);
+  checkStart(job, history, mode, revokes);
+  // An HTTP worker, or one of a release up to 0.9.0, says in this record that nothing has followed these failures.
+  const unfollowed = retry?.compensations === undefined && retry?.needsFrom === false ? retry.steps : [];
+  const deleted = history.waits.filter((wait) => isDeletedChild(history, wait)).map(({ name }) => name);
+  const inDoubt = new Set([...effects.failed, ...deleted]).difference(new Set(unfollowed));
+  const renewal = keyRenewalOf(history, forgotten, { ...effects, failed: inDoubt }, mode);
+  const { kept, deletions } = checkStatements(failed, mode, effects, renewal);
+  const staysCanceled = cancelRequestIn(history) !== undefined && !revokes;
+  const obstacle = staysCanceled
+    ? undefined
+    : await obstacleInChildren(
+        relatives,
+        job,
+        history,
+        kept.map(({ wait }) => wait),
+      );
   if (obstacle !== undefined) throw refusalFor(job, obstacle);
-  return operations;
+
+  const isForgotten = new Set(forgotten.steps);
+  const [record] =
+    appendSteps(
+      job,
+      history.steps.filter((step) => !isForgotten.has(step)),
+      [renewal.record],
+    ) ?? noRoom(job);
+  const recordKey = Buffer.from(record?.key ?? '').toString();
+  const steps = forgotten.steps.map((step) => (step.key === recordKey ? { ...step, key: null } : step));
+  const waits = forgotten.waits.filter((wait) => !kept.some((child) => child.wait === wait));
+  return [
+    record as TxnOperation,
+    ...deletions,
+    ...kept.map((child) => keepChild(access, job, child)),
+    ...forget(job, history, steps, waits, mode.from),
+  ];
 }
 
-/** Rule R4. The place of the request is not the operator's choice, so naming it says nothing about the steps ahead of it. */
-function checkNothingUndone(job: JobName, history: StoredHistory): void {
-  const compensations = possibleCompensationsOf(history);
-  if (compensations === undefined) return;
-  const events = listEvents(history);
-  const kept = events
-    .slice(
-      0,
-      events.findIndex(({ name }) => name === CANCEL_REQUEST),
-    )
-    .filter(({ name }) => !name.startsWith('kvd:'))
-    .filter(({ entry: { step, wait } }) =>
-      step === undefined ? wait.outcome === 'done' : isStepResult(step),
-    );
-  if (kept.length === 0) return;
-  throw refusalFor(job, {
+/** Nothing has reacted to the request, so the steps that have succeeded despite it keep their outcomes. The next worker reopens the rest. */
+async function revokeOnly(failed: FailedJob, mode: RetryFrom, effects: Effects): Promise<TxnOperation[]> {
+  const { job, history, relatives } = failed;
+  const inDoubt = { ...effects, failed: new Set(callsInDoubt(effects)) };
+  const renewal = keyRenewalOf(history, reopenedIn(history, retryOf(history)), inDoubt, mode);
+  const { kept, deletions } = checkStatements(failed, mode, effects, renewal);
+  const obstacle = await obstacleInChildren(
+    relatives,
     job,
-    problem: `would not repeat ${listOf(kept.map(({ name }) => name))}, which its compensations may have undone`,
-    remedy:
-      `${fromUndoneStep(compensations)}${AND_REVOKE}. ` +
-      "If nothing ahead of the request to cancel was undone, add 'force' instead",
-    isDeliberate: true,
-  });
+    history,
+    kept.map(({ wait }) => wait),
+  );
+  if (obstacle !== undefined) throw refusalFor(job, obstacle);
+  const records = [renewal.record, ...history.steps.slice(-1)];
+  return [
+    ...(renewal.renewed.size === 0
+      ? []
+      : (appendSteps(job, history.steps.slice(0, -1), records) ?? noRoom(job))),
+    ...deletions,
+    ...forget(job, history, [], [cancelRequestIn(history) as StoredWait]),
+  ];
+}
+
+/** Rule R3: `from` must not separate a compensation from what it has undone, nor forget a request to cancel unawares. */
+function checkStart(job: JobName, history: StoredHistory, mode: RetryFrom, revokes: boolean): void {
+  const { from } = mode;
+  const refuse = (problem: string, mayForce = false): never => {
+    const obstacle = mustGoBack(job, history, from);
+    const remedy = `${obstacle.remedy}. If nothing ahead of the request to cancel was undone, add 'force' instead`;
+    const choices = [...obstacle.choices, { ...mode, isForced: true }];
+    throw refusalFor(job, { ...obstacle, problem, ...(mayForce && { remedy, choices }) });
+  };
+  const isCanceled = cancelRequestIn(history) !== undefined;
+  if (revokes && !mode.revokes) refuse(`was canceled after '${from}', and this retry would revoke that`);
+  if (isCanceled && !revokes && mode.revokes)
+    refuse(`was canceled before '${from}', and would stay canceled`);
+  const { reactions = [], compensations } = pendingRetryOf(history) ?? {};
+  const repeatsCompensation =
+    !revokes && (isCanceled || [...reactions, ...(compensations?.steps ?? [])].includes(from));
+  if (!repeatsCompensation && new Timeline(history).startFor([from]) !== from)
+    refuse(`has undone a step that this retry would not repeat`);
+  if (from !== CANCEL_REQUEST || mode.isForced || possibleCompensationsOf(history) === undefined) return;
+  // The place of the request is not the operator's choice, so naming it says nothing about the steps ahead of it.
+  const names = listEvents(history).map(({ name }) => name);
+  const successes = new Set(successesIn(history));
+  const kept = names
+    .slice(0, names.indexOf(from))
+    .filter((name) => successes.has(name) && !name.startsWith('kvd:'));
+  if (kept.length > 0 && !new Timeline(history).declaresAll)
+    refuse(`would not repeat ${listOf(kept)}, which its compensations may have undone`, true);
+}
+
+/** Rule J21. Returns the failed children that the job continues with, and the deletions of those that it replaces. */
+function checkStatements(
+  { job, history }: FailedJob,
+  mode: RetryFrom,
+  { children }: Effects,
+  { repeated, renewed, unanswered }: KeyRenewal,
+): { readonly kept: readonly Child[]; readonly deletions: readonly TxnOperation[] } {
+  const unknown = [...mode.undone, ...mode.standing].find((name) => !repeated.has(name));
+  if (unknown !== undefined)
+    throw refusal(
+      `a retry of job '${job.id}' from '${mode.from}' repeats no call named '${unknown}'. Nothing was done`,
+    );
+  const calls = history.waits.filter((wait) => typeOfWait(wait) === 'child').map(({ name }) => name);
+  const steps = new Set(history.steps.map(callIdOf));
+  const gone = calls.filter((name) => children.get(name)?.isGone !== false && !steps.has(name));
+  const lost = mode.standing.find((name) => gone.includes(name));
+  if (lost !== undefined)
+    throw refusal(
+      `the child of '${lost}' is done or gone, so a new one would get new keys, and it cannot be 'standing'. Nothing was done`,
+    );
+  if (unanswered.length > 0) throw refusalFor(job, needsStatements(job, mode, unanswered, gone));
+  const existing = [...children.values()].filter(({ wait, isGone }) => repeated.has(wait.name) && !isGone);
+  const replaced = existing.filter(({ wait }) => renewed.has(wait.name));
+  // Only its link shows that the job with this id is the child.
+  const stranger = replaced.find(({ isLinked }) => !isLinked);
+  if (stranger !== undefined)
+    throw refusal(
+      `to replace the child of '${stranger.wait.name}', first drop job '${stranger.id}' of queue '${stranger.queue}'. Nothing was done`,
+    );
+  return {
+    kept: existing.filter((child) => !replaced.includes(child)),
+    deletions: replaced.map(({ queue, id }) => op.delete(new QueueKeys(queue).keyOf('job', id))),
+  };
+}
+
+/** Rule J17: reopens the call so that it continues with this child, whatever its data. */
+function keepChild({ keys }: RetryAccess, job: JobName, { queue, id, wait }: Child): TxnOperation {
+  const { endMs = 0 } = wait;
+  const record = {
+    endMs,
+    outcome: 'failed',
+    reopened: true,
+    keepsChild: true,
+    sinceMs: endMs,
+    child: { queue, id },
+  };
+  return op.put(keys.prefix + waitKey(job.id, wait.name), JSON.stringify(record));
+}
+
+function noRoom({ id }: JobName): never {
+  throw refusal(`job '${id}' has no room for another step. Nothing was done. Retry it from an earlier step`);
 }
 
 /** What a retry without options reopens. */
@@ -276,105 +374,36 @@ async function obstacleAmong(
   calls: ReopenedCalls,
 ): Promise<Obstacle | undefined> {
   const waits = waitsAmong(history, calls);
-  // The job itself deletes a canceled child that has not started. The wait for an erased child does not name it.
-  const isDeleted = (wait: StoredWait): boolean =>
+  const deleted = waits.find((wait) => isDeletedChild(history, wait));
+  return deleted === undefined
+    ? obstacleInChildren(relatives, job, history, waits)
+    : childIsGone(job, history, deleted);
+}
+
+/** The job itself deletes a canceled child that has not started. The wait for an erased child does not name it. */
+function isDeletedChild(history: StoredHistory, wait: StoredWait): boolean {
+  return (
     typeOfWait(wait) === 'child' &&
     wait.outcome === 'canceled' &&
-    (wait.child === undefined || pendingRetryOf(history)?.hasCanceledChild === true);
-  const deleted = waits.find(isDeleted);
-  return deleted === undefined ? obstacleInChildren(relatives, job, waits, true) : childIsGone(job, deleted);
+    (wait.child === undefined || pendingRetryOf(history)?.hasCanceledChild === true)
+  );
 }
 
 /** The first child or descendant that would fail again if these calls were repeated. */
 async function obstacleInChildren(
   relatives: Relatives,
   job: JobName,
+  parentHistory: StoredHistory,
   waits: readonly StoredWait[],
-  needsSameChild = false,
 ): Promise<Obstacle | undefined> {
   for await (const child of relatives.failedChildren(job, waits)) {
     const { history } = child;
-    if (child.isGone && needsSameChild) return childIsGone(job, child.wait);
+    if (child.isGone) return childIsGone(job, parentHistory, child.wait);
     if (history === undefined) continue;
     const retry = retryOf(history);
-    const isCanceled = cancelRequestIn(history)?.direct === true;
-    if (isCanceled || retry.needsFrom) {
-      const own = isCanceled ? wasCanceled(child, history) : hasReacted(child, history, retry);
-      return withDescendant(own, await obstacleInChildren(relatives, child, history.waits));
-    }
+    if (cancelRequestIn(history)?.direct || retry.needsFrom) return mustGoBack(child, history);
     const obstacle = await obstacleAmong(relatives, child, history, retry);
     if (obstacle !== undefined) return obstacle;
   }
   return undefined;
-}
-
-/** It names no step, because only the author of the handler knows what a compensation has undone. */
-function hasReacted(job: JobName, history: StoredHistory, { reactions }: RetryEvent): Obstacle {
-  const request = cancelRequestIn(history);
-  if (request !== undefined && !request.afterFailure)
-    return { ...wasCanceled(job, history), isDeliberate: false };
-  const alternative = request === undefined ? ", or with 'force' if nothing was undone" : AND_REVOKE;
-  return {
-    job,
-    problem: `ran ${listOf(reactions)} after its failure, which may have undone earlier steps`,
-    remedy: fromUndoneStep(reactions) + alternative,
-    isDeliberate: false,
-  };
-}
-
-function wasCanceled(job: JobName, history: StoredHistory): Obstacle {
-  const compensations = possibleCompensationsOf(history);
-  const remedy =
-    compensations === undefined
-      ? `with 'from' set to '${CANCEL_REQUEST}'`
-      : `${fromUndoneStep(compensations)}, no later than the request to cancel${AND_REVOKE}`;
-  return { job, problem: 'was canceled', remedy, isDeliberate: true };
-}
-
-/** Undefined if a canceled job has undone nothing. The list is empty if it may have, but its record names no call. */
-function possibleCompensationsOf(history: StoredHistory): readonly string[] | undefined {
-  const retry = pendingRetryOf(history);
-  if (retry?.needsFrom) return retry.reactions;
-  const steps = stepsAfterRequest(history, retry);
-  return steps.length === 0 ? undefined : steps;
-}
-
-/** These may have compensated, unless the record lists the request, which says that nothing has reacted to it. */
-function stepsAfterRequest(history: StoredHistory, retry: RetryEvent | undefined): string[] {
-  if (retry?.waits.includes(CANCEL_REQUEST)) return [];
-  const sequence = cancelRequestIn(history)?.sequence ?? Infinity;
-  const events = history.steps.flatMap((step) => callEventOf(step) ?? []);
-  const later = events.filter(({ call, after }) => after >= sequence && !call.startsWith('kvd:'));
-  return [...new Set(later.map(({ call }) => call))];
-}
-
-function fromUndoneStep(compensations: readonly string[]): string {
-  const subject = compensations.length === 0 ? 'its compensations' : listOf(compensations);
-  return `with 'from' set to the earliest step that ${subject} ${compensations.length === 1 ? 'has' : 'have'} undone`;
-}
-
-function listOf(names: readonly string[]): string {
-  const shown = names.slice(0, NAMES_SHOWN_MAX).map((name) => `'${name}'`);
-  return shown.join(', ') + (names.length > shown.length ? ' and others' : '');
-}
-
-function childIsGone(job: JobName, { name }: StoredWait): Obstacle {
-  const problem = `has called a child in '${name}' that no longer exists, and a new one would repeat its effects`;
-  return { job, problem, remedy: `with 'from' set to '${name}'`, isDeliberate: true };
-}
-
-function describe({ queue, id }: JobName): string {
-  return `job '${id}' of queue '${queue}'`;
-}
-
-function refusalFor(retried: JobName, { job, problem, remedy }: Obstacle): KvdError {
-  return refusal(
-    job === retried
-      ? `job '${job.id}' ${problem}. Nothing was done. To run it again, retry it ${remedy}`
-      : `job '${retried.id}' cannot go on, because ${describe(job)} ${problem}. Nothing was done. First retry that job ${remedy}`,
-  );
-}
-
-function refusal(message: string): KvdError {
-  return new KvdError('KVD_BAD_REQUEST', message);
 }

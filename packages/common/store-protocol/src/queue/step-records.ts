@@ -24,6 +24,12 @@ export interface CallEvent {
   readonly lost?: true | undefined;
   /** Set if the job has only ever had structured handlers (rule H17). Releases up to 0.9.0 do not store it. */
   readonly structured?: true | undefined;
+  /** The ids of the calls that the step's option `undoes` names. If it has succeeded, their effects are gone. */
+  readonly undoes?: readonly string[] | undefined;
+  /** Set on the error of a step that a cancellation has kept from beginning, or that is `interruptible` and was canceled. */
+  readonly hadNoEffect?: true | undefined;
+  /** Set on an error if the function was still running, as after a timeout. */
+  readonly isRunning?: true | undefined;
 }
 
 /** The calls whose outcomes a retry forgets. */
@@ -45,14 +51,12 @@ export interface RetryEvent extends ReopenedCalls {
   readonly forced?: ReopenedCalls;
   /** The protected calls that have failed. They are all that the retry of a canceled job repeats. */
   readonly compensations?: ReopenedCalls;
-  /** The failed steps that the handler may have compensated (rule R5). Releases up to 0.10.0 do not store it. */
-  readonly compensated?: readonly string[];
   /** Set if the handler has ended because of a request to cancel, and not because of a failure that preceded the request. */
   readonly isCanceled?: true;
   /** Set if a compensation of a canceled job was skipped, or has thrown outside of its calls. A retry with corrected code completes it. */
   readonly isIncomplete?: true;
-  /** A step that has failed for good after its cancellation, and that no compensation has followed (rule J18). */
-  readonly uncompensated?: string;
+  /** Set if the cancellation is clean, provided that every call which has failed is undone (rule J21). */
+  readonly mayBeClean?: true;
   /** Set if one of the failed children was deleted by somebody other than this job. */
   readonly hasCanceledChild?: true;
   /** True once a retry has reopened them. The handler may then pass over earlier outcomes. */
@@ -61,6 +65,8 @@ export interface RetryEvent extends ReopenedCalls {
   readonly lastSequence?: number;
   /** The steps of patches that followed a reopened outcome. Any other patch is still required (rule H18). Release 0.9.0 does not store it. */
   readonly laterPatches?: readonly string[];
+  /** The calls whose effects may stand although the history has no outcome for them, and the forgotten steps of patches. The last list counts. */
+  readonly standing?: readonly string[];
 }
 
 export interface StepRecord {
@@ -74,7 +80,7 @@ export const NO_CALLS: ReopenedCalls = { steps: [], waits: [] };
 export const RETRY_STEP = 'kvd:retry';
 /** The names of the steps that `job.patched()` stores begin with this text. */
 export const PATCH_STEP_PREFIX = 'kvd:patch:';
-/** The result of this record counts, for each call, how often a retry has forgotten its success, or a failure that may have been compensated. */
+/** The result of this record counts how often a retry has given each call a new key. The count of `ID > ` applies to all steps inside `ID`. */
 export const REPETITIONS_STEP = 'kvd:repetitions';
 /** What remains of the record of a retry when it has been carried out. */
 export const APPLIED_RETRY: RetryEvent = {
@@ -121,16 +127,18 @@ function validEvent(json: unknown): CallEvent | RetryEvent | undefined {
     reactions,
     forced = NO_CALLS,
     compensations = NO_CALLS,
-    compensated = [],
+    standing = [],
+    undoes = [],
     laterPatches = [],
   } = (json ?? {}) as Record<string, unknown>;
   const isValid =
     type === 'retry'
-      ? [reactions, compensated, laterPatches].every(areNames) &&
+      ? [reactions, standing, laterPatches].every(areNames) &&
         [{ steps, waits }, forced, compensations].every(areCalls)
       : (type === 'step' || type === 'transaction') &&
         typeof call === 'string' &&
         typeof backoff === 'string' &&
+        areNames(undoes) &&
         [after, attempt].every((each) => Number.isSafeInteger(each));
   return isValid ? (json as CallEvent | RetryEvent) : undefined;
 }
@@ -147,6 +155,20 @@ function areNames(json: unknown): boolean {
 /** The event of a step, unless it has none or is the record of a retry. */
 export function callEventOf({ event }: StepRecord): CallEvent | undefined {
   return event?.type === 'retry' ? undefined : event;
+}
+
+/** The id of the call that has stored this step. */
+export function callIdOf(step: StepRecord): string {
+  return callEventOf(step)?.call ?? step.name.replace(/#errors$/, '');
+}
+
+/** The record of the `standing` calls, and of the counts in `repetitions`. The workers of every release derive their keys from those. */
+export function repetitionsRecord(
+  standing: Iterable<string>,
+  repetitions: Iterable<readonly [string, number]> = [],
+): StepRecord {
+  const result = joinJsonMembers([...repetitions].map(([call, count]) => [call, String(count)] as const));
+  return { name: REPETITIONS_STEP, result, event: { ...APPLIED_RETRY, standing: [...new Set(standing)] } };
 }
 
 export function repetitionsIn(steps: readonly StepRecord[]): Map<string, number> {

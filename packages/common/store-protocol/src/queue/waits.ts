@@ -93,8 +93,8 @@ export const PARENT_RECORD = `${CALL_RECORD_PREFIX}children`;
 export const POSTPONEMENT_RECORD = `${CALL_RECORD_PREFIX}postponed`;
 /** The call record that counts how often a retry has let the job call its children anew (rule J19). */
 export const GENERATION_RECORD = `${CALL_RECORD_PREFIX}generation`;
-/** The empty call record which says that a handler has begun to compensate for a failure. */
-export const COMPENSATION_RECORD = `${CALL_RECORD_PREFIX}compensation`;
+/** The empty call record that exists while a compensation of the job is under way, or has failed (rule J22). */
+export const COMPENSATION_RECORD = `${CALL_RECORD_PREFIX}compensation-due`;
 /** This many call records do not count as waits. That is enough for three times the steps and waits that a job can have. */
 export const CALL_RECORDS_MAX = 1_000;
 

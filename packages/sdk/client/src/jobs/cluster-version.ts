@@ -8,8 +8,10 @@ import {
   isBelowMinimum,
   KvdError,
   type Response,
+  supports,
 } from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
+import { checkFlag } from '../checks.js';
 import { type Caller, unexpectedResponse } from '../requests/caller.js';
 import type { OperationOptions } from '../options.js';
 
@@ -36,6 +38,13 @@ export class ClusterVersionCache {
       throw new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
     }
     this.known = Math.max(this.known, version);
+  }
+
+  /** True if a deletion has to carry `force`. Older replicas do not know that, and refuse no deletion. */
+  async needsForce(force: boolean | undefined, { timeoutMs, signal }: OperationOptions): Promise<boolean> {
+    if (!checkFlag('force', force)) return false;
+    await this.refresh({ ...(timeoutMs !== undefined && { timeoutMs }), ...(signal && { signal }) });
+    return supports(this.known, 'due-compensations');
   }
 
   /** Like refresh(), but rate-limited. Never rejects, because the cached version remains a valid lower bound. */

@@ -35,6 +35,9 @@ import {
   waitKey,
   writeJson,
   withJobIdentities,
+  callsInDoubt,
+  readEffects,
+  readHistory,
 } from '@kvd/store-protocol';
 import { idempotencyKeyOf } from './idempotency-key.js';
 import { FINISH_STEP } from './replay/call.js';
@@ -45,7 +48,8 @@ import { commit, type QueueClient } from './operations.js';
 import { isRefusal } from './replay/call.js';
 import { encodeError } from './replay/error-codec.js';
 import type { MissingCalls } from './replay/missing-calls.js';
-import { commitResolvingOutcome, isTransientError, retryTransient } from './retry.js';
+import { historyReader } from './replay/history-store.js';
+import { commitResolvingOutcome, isTransientError, retryTransient, LINEARIZABLE } from './retry.js';
 import type { TransactionBatcher } from './transaction-batcher.js';
 import type { WorkerSession } from './worker-session.js';
 
@@ -276,6 +280,17 @@ export class Dispatch {
       return this.transitionWith(isWhole ? operations : [], marksCanceled ? { ...end, isCanceled } : end);
     });
     return changed.state === 'failed';
+  }
+
+  /** Rule J21: true if a call of the job has failed, and its effect may stand. */
+  hasCallsInDoubt(): Promise<boolean> {
+    const { kv, keys, session } = this.context;
+    const read = historyReader(kv, LINEARIZABLE);
+    const check = async (): Promise<boolean> => {
+      const history = await readHistory(read, keys, this.reference.id);
+      return callsInDoubt(await readEffects(read, this.reference, history)).length > 0;
+    };
+    return retryTransient(check, session.signal);
   }
 
   /** Returns the job to the queue. `operations` are committed with that if they can be. */

@@ -20,6 +20,7 @@ import {
 } from '../erasures.js';
 import type { Reads } from '../reads.js';
 import type { Caller } from '../requests/caller.js';
+import type { ClusterVersionCache } from './cluster-version.js';
 import { warn } from './warn.js';
 
 /** Options of `queue.erase()`. */
@@ -35,6 +36,7 @@ const NO_RELATIVES: JobRelatives = { relatives: [], isPartial: false };
 export async function eraseJob(
   caller: Caller,
   reads: HistoryReads,
+  version: ClusterVersionCache,
   job: JobErasureTarget,
   jobOptions: EraseJobOptions<boolean>,
 ): Promise<EraseResult | ErasureCount> {
@@ -46,11 +48,12 @@ export async function eraseJob(
   const { relatives, isPartial } =
     jobTargetOf(job) === null ? NO_RELATIVES : await familyOf(reads, job, options, isForced);
   if (dryRun) return countKeys(caller, [job, ...relatives.map(({ target }) => target)], options);
+  const insists = await version.needsForce(isForced, options);
   const earlier: EraseResult[] = [];
   try {
     for (const { target, isLinked } of relatives)
-      if (!isLinked) earlier.push(await erase<false>(caller, target, { ...options, wait: false }));
-    const result = await erase<false>(caller, job, options);
+      if (!isLinked) earlier.push(await erase<false>(caller, target, { ...options, wait: false }, insists));
+    const result = await erase<false>(caller, job, options, insists);
     const erased = earlier.reduce((sum, each) => sum + each.erased, result.erased);
     return { ...result, erased, ...(isPartial && { childrenUnknown: true }) };
   } catch (error) {
@@ -85,7 +88,7 @@ async function familyOf(
     if (!(error instanceof KvdError && error.code === 'KVD_FORBIDDEN')) throw error;
     // The permission to erase does not include reading.
     warn(
-      `the history cannot be searched for due compensations, former children and parents of job '${job.id}'`,
+      `the history cannot be searched for former children and parents of job '${job.id}'`,
       error,
       error.code,
     );

@@ -350,7 +350,11 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
   }
 
   postpone(reason: KvdError): void {
-    this.giveUp({ type: 'postponed', reason }, reason);
+    if (!this.current?.check.hasJustThrown) return this.giveUp({ type: 'postponed', reason }, reason);
+    // Rule R3: no retry would reach a postponed job, and the corrected code may never fit what the job did after its error.
+    const advice =
+      "If the job has compensated for its earlier error, retry it with 'from' set to the earliest step that it has undone";
+    this.failJob(new KvdError(reason.code, `${reason.message}. ${advice}`));
   }
 
   failAttempt(error: unknown): void {

@@ -4,7 +4,7 @@ import type { JobRecord } from '@kvd/store-protocol';
 
 /**
  * A hash, because other systems limit the length and the characters. `addedMs` tells apart jobs that reuse an id (rule J19). `repetitions` is
- * how often a retry has forgotten the success of the call, or a failure that may have been compensated (rule R5).
+ * how often a retry has given the call a new key (rule J21).
  */
 export function idempotencyKeyOf(
   { queue, id }: { readonly queue: string; readonly id: string },

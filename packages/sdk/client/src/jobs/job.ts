@@ -120,7 +120,6 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *
    * In `queue.work()`, a name is used once in an attempt, or the job fails. Only the code that catches a step's error may call it
    * again, before it awaits anything else. The next attempt repeats a failed step, unless a later step has begun: its error is then final.
-   * There, `task` is called without its context unless the step has options. To get the `idempotencyKey`, pass at least `{}`.
    *
    * A step may contain other steps, which are numbered within it. The backoff between its attempts is durable, and
    * occupies no worker.
@@ -144,16 +143,14 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       throw badRequest("a step has a name and a function: job.step('charge', () => …)");
     if (!run.acceptsCalls) return run.refuseCall(false);
     const { isWorkflow } = run.options;
-    const checked = checkStepOptions(options, isWorkflow && !run.execution.isInsideStep);
-    // A released program may pass a function with optional parameters of its own.
-    const call = isWorkflow || options !== undefined ? task : () => (task as () => T)();
+    const checked = checkStepOptions(options, isWorkflow, run.isInsideStep);
     // A release rejects the steps of all branches. Their compensations must not run, because the job goes on.
     if (isWorkflow && run.dispatch.isReleased) return run.refuseCall(false);
-    if (run.hasEndedItself) return handled(this.#runUnrecorded(call));
+    if (run.hasEndedItself) return handled(this.#runUnrecorded(task));
     // An async stack trace ends at a promise with two listeners. Run the step with the runner again, so that a
     // worker.close() inside the step still finds that name in its stack trace.
     const named = (context: StepContext): unknown =>
-      run.runner === null ? call(context) : run.runner.run(() => call(context));
+      run.runner === null ? task(context) : run.runner.run(() => task(context));
     return run.execution.step(name, { type: 'step', task: named, options: checked }, this.#scope) as Promise<
       StepResult<Awaited<T>>
     >;

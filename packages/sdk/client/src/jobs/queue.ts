@@ -70,107 +70,24 @@ import type { Jsonified } from './json-types.js';
 import type { QueueStatus } from './list-queues.js';
 import { type QueryJobs, commit, type QueueClient } from './operations.js';
 import { OrderedAdds } from './ordered-adds.js';
+import type {
+  ClearOptions,
+  DeleteJobOptions,
+  FailedJob,
+  FailedOptions,
+  QueueSettings,
+  RetryAllOptions,
+  RetryOptions,
+  TypedQueueOptions,
+} from './queue-options.js';
 import { historyReader } from './replay/history-store.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { waitForResult, type ResultOptions } from './result.js';
-import { DataSchema, isPromise, type StandardSchema } from './schema.js';
+import { DataSchema, isPromise } from './schema.js';
 import { TransactionBatcher } from './transaction-batcher.js';
 import { warn } from './warn.js';
 import { type WorkerSettings, workerSettingsOf, type WorkOptions } from './worker-options.js';
 import { type Handler, stopFailedJob, Worker } from './worker.js';
-
-/** Options of `kv.queue()`. */
-export interface TypedQueueOptions<Data, Parsed> extends QueueOptions {
-  /**
-   * Validates the data of jobs, and gives it its type. Invalid data is refused when it is added, and fails its job permanently
-   * if it was added in another way. The handler receives the schema's output.
-   *
-   * - `add()`, `schedule()`, `op.enqueue()` and `job.call()` refuse invalid data with KVD_BAD_REQUEST, and name the
-   *   field. The last two cannot wait, so they also refuse an asynchronous schema.
-   * - The schema validates the data as it is stored, in which a `Date` is a string. So `z.coerce.date()` gives the
-   *   handler a `Date`. Fields that the schema strips from its output are still stored.
-   * - It runs before every attempt and replay, so it must be deterministic. A workflow's worker runs it twice, and
-   *   warns if the outputs differ.
-   * - `add()`, `op.enqueue()` and `job.call()` store the default of a missing field with the data. They cannot do so if
-   *   the default is not JSON, is inside an array, or is transformed or renamed. Such a default is computed again in
-   *   each attempt.
-   *
-   * To type the result too, write
-   * `kv.queue<z.input<typeof schema>, Result, z.output<typeof schema>>(name, { schema })`.
-   */
-  readonly schema?: StandardSchema<Data, Parsed> | undefined;
-}
-
-/** The settings of a queue, as `queue.settings()` returns them. */
-export interface QueueSettings {
-  /** True between `queue.pause()` and `queue.resume()`. */
-  readonly paused: boolean;
-  /** The rate limit, or null if there is none. */
-  readonly limit: QueueLimit | null;
-  /** The concurrency limits. Missing if the queue has the defaults: no total, and 1 job per group. */
-  readonly concurrency?: QueueConcurrency;
-}
-
-/** A job that has exhausted its attempts, as `queue.failed()` lists it. */
-export interface FailedJob<Data = unknown> {
-  /** The id of the job, which `queue.retry()` and `queue.drop()` take. */
-  readonly id: string;
-  /** The job's data after a JSON round trip. */
-  readonly data: Jsonified<Data>;
-  /** Returns the data as the JSON text that was sent. */
-  readonly text: () => string;
-  /** The maximum number of attempts that the job was added with. */
-  readonly attempts: number;
-  /** What the last attempt threw. */
-  readonly error: string;
-  /** When the last attempt failed, in ms since 1970. */
-  readonly failedMs: number;
-  /** True if the job was asked to cancel, so that a retry only repeats its compensations. Otherwise missing. */
-  readonly cancelRequested?: true;
-}
-
-/** Options of `queue.failed()`. */
-export interface FailedOptions extends ReadOptions {
-  /** Lists the jobs that have ended with a clean cancellation, instead of those that need a person. Default: false. */
-  readonly canceled?: boolean | undefined;
-}
-
-/** Options of `queue.clear()`. */
-export interface ClearOptions extends MutationOptions {
-  /** Removes only the jobs in this state. `failed` includes clean cancellations. Default: all jobs. */
-  readonly state?: JobState | undefined;
-}
-
-/** Options of `queue.retryAll()`. */
-export interface RetryAllOptions extends MutationOptions {
-  /** Called for each workflow that is not retried, because `retry()` would refuse it. Default: emits one process warning. */
-  readonly onRefused?: ((error: KvdError) => void) | undefined;
-}
-
-/** Options of `queue.retry()`. */
-export interface RetryOptions extends MutationOptions {
-  /**
-   * The name of an outcome in `queue.history()`. The job forgets it and all later ones, and continues from there. Default:
-   * only what has failed runs again.
-   *
-   * - A step that had succeeded runs again with a new `idempotencyKey`. A transaction commits again, and a child that was done is added again.
-   * - A step that had failed gets a new key too if the handler has made another call after it, which may have compensated. Otherwise it keeps its key.
-   * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
-   * - A canceled job stays canceled, unless the outcome is `kvd:cancel`. An earlier outcome is refused without `revoke`.
-   * - `kvd:cancel` is refused without `force` if the job has compensated, and a step or a child ahead of the request would keep its result.
-   * - A child that has failed is retried, or replaced if it is gone or is now called with other data. If it has compensated, it needs a `from` of its own.
-   * - A workflow is refused while one of its children has not ended.
-   */
-  readonly from?: string | undefined;
-  /** Lets a `from` that precedes a request to cancel revoke that request, so that the job runs again. Default: such a retry is refused. */
-  readonly revoke?: 'kvd:cancel' | undefined;
-  /**
-   * Repeats only the failed call, although steps have run in reaction to it. Use it if those have undone nothing, like an audit step in a
-   * `finally` block. Whatever has succeeded keeps its outcome. For a canceled job, it needs `from: 'kvd:cancel'`, and says that nothing ahead
-   * of the request was undone. It is refused with any other `from`. Default: false.
-   */
-  readonly force?: boolean | undefined;
-}
 
 /** After a lost response, add() keeps querying for this long whether the job was added. */
 const OUTCOME_TIMEOUT_MS = 10_000;
@@ -407,9 +324,11 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Removes a job from the queue, whatever its state. Returns false if there is no such job, or if it has completed. If
    * the job is running, its `signal` fires and it can no longer complete. Its child jobs are canceled too.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: the job or a descendant has a compensation due, and `force` is not set
    */
-  async cancel(id: string, options: MutationOptions = {}): Promise<boolean> {
-    return this.changeJob('cancel', id, { ...options, reason: cancellationReason(options.reason) });
+  async cancel(id: string, options: DeleteJobOptions = {}): Promise<boolean> {
+    return this.deleteJob('cancel', id, { ...options, reason: cancellationReason(options.reason) });
   }
 
   /**
@@ -422,8 +341,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *
    * A step that has begun runs to its end, unless it is `interruptible`. If it was the last, the job is done, and `get()` still shows the request.
    *
-   * The history records the request as `kvd:cancel`. If the handler reacts to an error with steps, transactions or children outside of
-   * `job.nonCancelable()`, the request keeps them from starting, and a final entry `kvd:skipped` has their names as its value.
+   * The history records the request as `kvd:cancel`. If the handler reacts to the cancellation with steps, transactions or children outside of
+   * `job.nonCancelable()`, the request keeps them from starting, and if the job fails, a final entry `kvd:skipped` has their names as its value.
    */
   async requestCancel(id: string, options: MutationOptions = {}): Promise<boolean> {
     return this.changeJob('request-cancel', id, options);
@@ -434,14 +353,17 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * canceled. Jobs that are added during the call stay. It takes several transactions, so call it again after an error.
    *
    * The queue's schedules and settings stay too.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: a job has a compensation due, and `force` is not set. Other jobs may have been removed
    */
   async clear(options: ClearOptions = {}): Promise<number> {
-    const { state, ...mutationOptions } = checkObject('options', options);
+    const { state, force, ...mutationOptions } = checkObject('options', options);
     checkOptions(mutationOptions);
     checkNotUndefined(options, 'state', 'to remove the jobs in every state');
     const reason = cancellationReason(mutationOptions.reason);
     const access: QueueAccess = {
       queue: this.name,
+      force: await this.versionCache.needsForce(force, options),
       read: (query) => this.queryJobs(query, { ...waitOptionsOf(mutationOptions), ...LINEARIZABLE }),
       commit: async (success) =>
         (await commit(this.kv, { compares: [], success, failure: [] }, { ...mutationOptions, reason }))
@@ -662,11 +584,11 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * stays canceled, and repeats only the compensations that have failed, also in its children.
    *
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id. KVD_BAD_REQUEST: the retry could not change anything, or could repeat or
-   *   skip an effect. The message names the job and the option that would work.
+   *   skip an effect. The message shows the commands that would work.
    */
   async retry(id: string, options: RetryOptions = {}): Promise<void> {
-    const { from, force, revoke, ...mutationOptions } = checkObject('options', options);
-    const mode = retryModeOf(from, force, revoke);
+    const { from, force, revoke, undone, standing, ...mutationOptions } = checkObject('options', options);
+    const mode = retryModeOf({ from, force, revoke, undone, standing });
     checkOptions(mutationOptions);
     const isRetried =
       (await this.prepareRetry(id, mode, mutationOptions)) &&
@@ -723,12 +645,27 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Deletes a job that has ended: one that has failed, or one that is done and still kept. Its id is free again. For a
    * job that has not ended, use cancel().
-   * @throws KvdError KVD_NOT_FOUND: no such job has this id
+   * @throws KvdError KVD_NOT_FOUND: no such job has this id. KVD_BAD_REQUEST: it has a compensation due, and `force` is not set
    */
-  async drop(id: string, options: MutationOptions = {}): Promise<void> {
-    if (await this.changeJob('drop', id, options)) return;
+  async drop(id: string, options: DeleteJobOptions = {}): Promise<void> {
+    if (await this.deleteJob('drop', id, options)) return;
     const message = `queue '${this.name}' has no failed or finished job '${id}'`;
     throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
+  }
+
+  private async deleteJob(
+    command: 'cancel' | 'drop',
+    id: string,
+    options: DeleteJobOptions,
+  ): Promise<boolean> {
+    const { force, ...others } = checkObject('options', options);
+    const deletion = this.keys.change(
+      command,
+      id,
+      undefined,
+      await this.versionCache.needsForce(force, options),
+    );
+    return hasChangedJob(await commit(this.kv, deletion, others));
   }
 
   /** Returns false if the job does not exist, or its state does not allow the change. */

@@ -59,8 +59,8 @@ export async function checkStart({ context, reference, assigned }: Dispatch): Pr
   if (hasBegunToCompensate) return undefined;
   // Rule J14: a parent only lifts the request of a job that has a history. The next worker removes it if this record says so.
   const hasHistory = steps.length > 0 || hasCallRecords;
-  const operations = hasHistory ? storeRetry(keys, reference, history, canceledRetryOf(history)) : [];
-  // Rule J18: any earlier run may have had an effect, also outside of steps. A failure, a release and a retry each leave `tries/ID`.
+  const operations = hasHistory ? storeRetry(reference, history, canceledRetryOf(history)) : [];
+  // Rule J21: any earlier run may have had an effect, also outside of steps. A failure, a release and a retry each leave `tries/ID`.
   const hasRun =
     steps.length > 0 || hasLostWorker(assigned) || (await exists(keys.keyOf('tries', reference.id)));
   const record = { operations, isCanceled: !hasRun };

@@ -561,14 +561,9 @@ export class Worker<Data = unknown> {
     // A job that was interrupted by close() has not failed: it goes back to the queue.
     if (end.type !== 'failed' || end.error === this.closedError)
       return dispatch.release(undefined, handler.run.releaseOperations());
-    if (
-      await dispatch.fail(
-        end.storedError ?? end.error,
-        end.isPermanent,
-        end.record.operations,
-        end.record.isCanceled,
-      )
-    )
+    const { operations, isCanceled } = end.record;
+    const isClean = isCanceled && !(await dispatch.hasCallsInDoubt());
+    if (await dispatch.fail(end.storedError ?? end.error, end.isPermanent, operations, isClean))
       await this.reportFailure(handler.job, end.error, task);
   }
 

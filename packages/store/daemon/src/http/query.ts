@@ -43,6 +43,8 @@ export type KeyRange = Pick<ScanRequest, 'from' | 'to'>;
 
 export class Query {
   readonly #values = new Map<string, Buffer>();
+  /** The parameters that the route declares as arrays, and that may therefore be repeated. */
+  readonly #lists = new Map<string, Buffer[]>();
   readonly #schemas: Properties;
 
   /**
@@ -66,8 +68,11 @@ export class Query {
             : `expected one of: ${allowedNames.join(', ')}`;
         throw badRequest(`unknown query parameter ${JSON.stringify(name.slice(0, 64))}; ${names}`);
       }
-      if (this.#values.has(name)) throw badRequest(`query parameter ${name} is given twice`);
-      this.#values.set(name, percentDecode(equals < 0 ? '' : part.slice(equals + 1)));
+      const value = percentDecode(equals < 0 ? '' : part.slice(equals + 1));
+      if (schemas[name]?.['type'] === 'array')
+        this.#lists.set(name, [...(this.#lists.get(name) ?? []), value]);
+      else if (this.#values.has(name)) throw badRequest(`query parameter ${name} is given twice`);
+      else this.#values.set(name, value);
     }
   }
 
@@ -186,6 +191,13 @@ export class Query {
     const bytes = this.#values.get(name);
     if (bytes !== undefined && !isUtf8(bytes)) throw badRequest(`${name} is not valid UTF-8`);
     return bytes?.toString();
+  }
+
+  /** The values of a repeated parameter, as UTF-8. */
+  list(name: string): string[] {
+    const values = this.#lists.get(name) ?? [];
+    if (!values.every((bytes) => isUtf8(bytes))) throw badRequest(`${name} is not valid UTF-8`);
+    return values.map(String);
   }
 
   text(name: string): string | undefined {

@@ -34,6 +34,7 @@ import type { PreparedRanges, SlotTally } from '../kv/delete-ranges.js';
 import { DeleteSet } from '../kv/delete-set.js';
 import type { KeyRecordChange } from '../kv/kv-record.js';
 import { isFailure } from '../kv/txn.js';
+import { refusalOfDeletion } from '../queue/due-compensations.js';
 import type { ExactlyOnce } from '../session/exactly-once.js';
 import type { Session } from '../session/session-table.js';
 import { pendingWithoutErasedVersions } from './erased-events.js';
@@ -70,7 +71,7 @@ export class ErasureCommands {
   ) {}
 
   erase(
-    { origin, target }: CommandOf<'erase'>,
+    { origin, target, force }: CommandOf<'erase'>,
     context: CommandContext,
     session: Session | null,
   ): CommandResult {
@@ -83,13 +84,16 @@ export class ErasureCommands {
     if (this.committer.checkDeletedSteps(deletions) !== null) return TOO_LARGE;
     const family = this.familyOf(target, context);
     if ('type' in family) return family;
+    const descendants = family.descendants.map((each) => each.target);
+    const due = target.type === 'job' && !force ? refusalOfDeletion(model.queues, target, descendants) : null;
+    if (due !== null) return due;
     const note = clientNote(model, origin, context, session);
     const id = model.erasures.lastId + 1;
     const ownChanges = (isScoped ? redactionOf(model, target, note.wallMs) : null) ?? deletions;
     // The whole family is deleted in one revision, so that no job of it reacts to the loss of another.
     const changes = [...ownChanges, ...family.descendants.flatMap((each) => each.deletions)];
     const isCharged = supports(model.slotClusterVersion, 'erasure-guards');
-    const targets = [target, ...family.descendants.map((each) => each.target), ...family.copies];
+    const targets = [target, ...descendants, ...family.copies];
     const refusal = isCharged ? this.checkSpace(targets, note, changes, context) : null;
     if (refusal !== null) return refusal;
     const owner = isCharged ? context.chargedPrincipal?.owner : '';

@@ -103,7 +103,7 @@ export interface FailedJob {
   readonly untilMs: number | null;
   /** Set until a worker has taken over calling `onFailed` (rule J8). */
   readonly unreported: FailureCause | null;
-  /** True for a clean cancellation (rule J18). */
+  /** True for a clean cancellation (rule J21). */
   readonly isCanceled: boolean;
   /** The `modRevision` of `failed/ID`. */
   readonly revision: number;

@@ -71,7 +71,7 @@ export type Move =
       readonly unreported: FailureCause | null;
       /** The error for the job's parent, or empty. */
       readonly cause?: string;
-      /** True for a clean cancellation (rule J18). */
+      /** True for a clean cancellation (rule J21). */
       readonly isCanceled?: boolean;
     }
   /** `keepMs` is how long the job reserves its id. `resultError` says why its result is missing, or is empty. */

@@ -17,6 +17,7 @@ import {
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { modRevisionOf, valueOf } from '../kv/kv-record.js';
 import { cancelRequestAfter } from './cancel-request.js';
+import { refusalOfDeletion } from './due-compensations.js';
 import { freePosition } from './free-position.js';
 import type { IndexedJob, RunningJob, SuspendedJob } from './indexed-job.js';
 import {
@@ -54,7 +55,7 @@ export interface EndedAttempt {
   readonly isByWorker: boolean;
   /** True if the job was released together with the record of a postponement (rule H14). */
   readonly isPostponed: boolean;
-  /** True if the job has ended with a clean cancellation (rule J18). */
+  /** True if the job has ended with a clean cancellation (rule J21). */
   readonly isCanceled: boolean;
 }
 
@@ -176,9 +177,13 @@ export class JobEvents {
         : transitionOf(operation, facts);
     if (transition === null) return null;
     switch (transition.to) {
-      case 'removed':
+      case 'removed': {
+        if (!this.branch.exists(jobKey)) return null;
+        const isForced = 'force' in operation && operation.force;
+        const refusal = isForced ? null : refusalOfDeletion(this.context.queues, operation);
         // The dispatcher deletes the job's other keys.
-        return this.branch.exists(jobKey) ? (this.branch.putOrDelete(jobKey, null) ?? 'removed') : null;
+        return refusal ?? this.branch.putOrDelete(jobKey, null) ?? 'removed';
+      }
       case 'awake':
         return this.endSleep(target, queue, transition.delayMs);
       case 'resumed':
@@ -285,7 +290,7 @@ export class JobEvents {
     };
     const changes = [...changesOfMove(move, moved)];
     // Rule J12: a parent deletes a child that it takes for unstarted, and a retry would then add one with another id.
-    // Rule J18: the cancellation of an unstarted job is clean.
+    // Rule J21: the cancellation of an unstarted job is clean.
     const marksStart =
       operation.type === 'release-job' &&
       move.to === 'waiting' &&

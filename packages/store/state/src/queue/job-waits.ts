@@ -10,6 +10,7 @@
 import {
   CALL_RECORD_PREFIX,
   CALL_RECORDS_MAX,
+  COMPENSATION_RECORD,
   deadlineMsOf,
   JOB_SIGNALS_MAX,
   JOB_WAITS_MAX,
@@ -138,6 +139,11 @@ export class JobWaits {
   /** Rule H14. */
   hasPostponement(id: string): boolean {
     return this.withdrawn.size > 0 && this.withdrawn.get({ id, name: POSTPONEMENT_RECORD }) !== undefined;
+  }
+
+  /** Rule J22. */
+  isCompensating(id: string): boolean {
+    return this.withdrawn.get({ id, name: COMPENSATION_RECORD }) !== undefined;
   }
 
   /** Rule J15. */

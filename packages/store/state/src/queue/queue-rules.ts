@@ -55,9 +55,9 @@ export const CURRENT_RULES = {
   keepsCancelRequests: true,
   /** The failure of a child says that it is one, so that `retryAll()` skips it after its link is gone. */
   marksFailedChildren: true,
-  /** Rule J18: a job that completes despite a request to cancel is retained, so that it can show the request. */
+  /** Rule J21: a job that completes despite a request to cancel is retained, so that it can show the request. */
   retainsCanceledJobs: true,
-  /** Rules J18 and H18: a release or a retry leaves a sign that the job has run, and a retry one that an attempt was cut off. */
+  /** Rules J21 and H18: a release or a retry leaves a sign that the job has run, and a retry one that an attempt was cut off. */
   marksEarlierRuns: true,
 
   // Schedules
@@ -101,6 +101,8 @@ export const CURRENT_RULES = {
   derivesChildIdentity: true,
   /** Rule J20: a signal-with-start delivers its signal, or fails its transaction. */
   signalsWithStart: true,
+  /** Rule J22: a job with a compensation due is deleted only with `force`. */
+  keepsDueCompensations: true,
 } as const;
 
 export type QueueRules = { readonly [Rule in keyof typeof CURRENT_RULES]: boolean };

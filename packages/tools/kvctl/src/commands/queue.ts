@@ -49,6 +49,10 @@ interface JobArgs extends QueueArgs {
   readonly id: string;
 }
 
+interface DeleteArgs extends JobArgs {
+  readonly force: boolean;
+}
+
 /** The arguments also have the flags of the job's options. */
 interface JobOptionArgs {
   readonly data: string;
@@ -321,22 +325,26 @@ interface RetryArgs extends QueueArgs {
   readonly from: string | undefined;
   readonly force: boolean;
   readonly revoke: string | undefined;
+  readonly undone: readonly string[];
+  readonly standing: readonly string[];
 }
 
 export async function queueRetry(
   context: Context,
-  { name, id, all, from, force, revoke }: RetryArgs,
+  { name, id, all, from, force, revoke, undone, standing }: RetryArgs,
 ): Promise<ExitCode> {
   if (all === (id !== undefined)) throw usage('specify either a job id or --all');
   if (all && from !== undefined) throw usage('--from names a step of one job, so it requires a job id');
   if (revoke !== undefined && (revoke !== 'kvd:cancel' || from === undefined))
     throw usage('--revoke takes kvd:cancel, and requires --from');
+  if (undone.length + standing.length > 0 && from === undefined)
+    throw usage('--undone and --standing require --from');
   if (all && force) throw usage('--force is a decision about one job, so it requires a job id');
   return context.withClient(async (client) => {
     const { out, changeOptions } = context;
     const queue = client.queue(name);
     if (id !== undefined) {
-      await queue.retry(id, { ...changeOptions, from, force, revoke });
+      await queue.retry(id, { ...changeOptions, from, force, revoke, undone, standing });
       await out.result({ id }, 'done');
       return EXIT.done;
     }
@@ -350,24 +358,31 @@ export async function queueRetry(
   });
 }
 
-export const queueDrop = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) => {
-  await queue.drop(id, changeOptions);
+export const queueDrop = queueCommand(async (queue, { id, force }: DeleteArgs, { out, changeOptions }) => {
+  await queue.drop(id, { ...changeOptions, force });
   await out.result({ id }, 'done');
 });
 
 export async function queueClear(
   context: Context,
-  { name, state, all }: QueueArgs & { readonly state: JobState | undefined; readonly all: boolean },
+  {
+    name,
+    state,
+    all,
+    force,
+  }: QueueArgs & { readonly state: JobState | undefined; readonly all: boolean; readonly force: boolean },
 ): Promise<ExitCode> {
   if (all === (state !== undefined)) throw usage('specify either --state or --all');
   return queueCommand(async (queue, _, { out, changeOptions }) => {
-    const removed = await queue.clear({ ...(state !== undefined && { state }), ...changeOptions });
+    const removed = await queue.clear({ ...(state !== undefined && { state }), ...changeOptions, force });
     await out.result({ removed }, `removed ${removed}`);
   })(context, { name });
 }
 
-export const queueCancel = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) =>
-  (await queue.cancel(id, changeOptions)) ? out.result({ id }, 'done') : `unfinished job '${id}'`,
+export const queueCancel = queueCommand(async (queue, { id, force }: DeleteArgs, { out, changeOptions }) =>
+  (await queue.cancel(id, { ...changeOptions, force }))
+    ? out.result({ id }, 'done')
+    : `unfinished job '${id}'`,
 );
 
 export const queueRequestCancel = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) =>

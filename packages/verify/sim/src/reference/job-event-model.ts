@@ -10,6 +10,7 @@ import {
   supports,
   type TxnOperationResult,
 } from '@kvd/store-protocol';
+import { hasCompensationDue } from './deletion-model.js';
 import { text, utf8 } from './entries.js';
 import {
   cachedAt,
@@ -161,7 +162,7 @@ function newStateOf(
     case 'release-job': {
       if (before !== 'running') return null;
       const state = move('waiting', { delayMs: isUrgent ? 0 : operation.delayMs });
-      // Rules J12 and J18: the key shows that the job has started.
+      // Rules J12 and J21: the key shows that the job has started.
       const triesKey = `${queue}tries/${id}`;
       const link = parentOf(stored, queue, id);
       const isUnmarked = currentEntry(branch, triesKey) === null && !branch.changed.has(triesKey);
@@ -209,6 +210,7 @@ function newStateOf(
         (state === 'ended' && (before === 'failed' || before === 'done'));
       const isNewer = addedByRevision !== null && (stored.get(jobKey)?.modRevision ?? 0) > addedByRevision;
       if (!isSelected || isNewer || currentEntry(branch, jobKey) === null) return null;
+      if (!operation.force && hasCompensationDue(stored, queue, id, clusterVersion)) return 'KVD_BAD_REQUEST';
       return writeOnce(branch, jobKey, null) ?? 'removed';
     }
   }

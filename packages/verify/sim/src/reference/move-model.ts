@@ -221,7 +221,7 @@ function waitingKeyOf(order: string, dueMs: number): string {
   return dueMs === 0 ? `ready/${order}` : `later/${digits(dueMs)}-${order}`;
 }
 
-/** Rules J18 and H18: the keys stay as a sign that the job has run, and that an attempt may have been cut off. */
+/** Rules J21 and H18: the keys stay as a sign that the job has run, and that an attempt may have been cut off. */
 function resetCounters(branch: TxnBranchState, queue: string, id: string): void {
   const { versions, changed, context } = branch;
   const [triesKey, crashesKey] = [`${queue}tries/${id}`, `${queue}crashes/${id}`];

@@ -38,6 +38,7 @@ import {
   supports,
   erasureRecordBytes,
 } from '@kvd/store-protocol';
+import { hasCompensationDue } from './deletion-model.js';
 import type { Batch } from '@kvd/log-core';
 import { AuthModel } from './auth-model.js';
 import {
@@ -49,12 +50,12 @@ import {
   valueKeysOf,
   withoutErrorAt,
 } from './erasure-model.js';
-import { viewOf, waitFieldsOf } from './job-records.js';
+import { queuePrefixOf, viewOf, waitFieldsOf } from './job-records.js';
 import { QueueModel } from './queue-model.js';
 import { type Charge, isQuotaExempt, QuotaModel } from './quota-model.js';
 import { scheduleOperations } from './schedule-model.js';
 import type { ModelTxnContext } from './txn-branch.js';
-import { putEntry, text } from './entries.js';
+import { putEntry, text, utf8 } from './entries.js';
 import { type ModelTxnResult, evaluateTxn, rangeOf } from './txn-model.js';
 import { type ModelEvent, type ModelRange, MvccModel, nonNegativeInteger } from './versions.js';
 
@@ -597,7 +598,7 @@ export class ReferenceModel {
 
   /** Deletes the target's keys in a revision of its own, even if there are none, and records each erasure. */
   private erase(
-    { origin, target }: CommandOf<'erase'>,
+    { origin, target, force }: CommandOf<'erase'>,
     context: ModelCommandContext,
     note: RevisionNote,
   ): CommandResult {
@@ -622,6 +623,10 @@ export class ReferenceModel {
       );
       if (refusal !== null) return error(refusal);
     }
+    const isDue = (each: (typeof family)[number]): boolean =>
+      each.type === 'job' &&
+      hasCompensationDue(view, queuePrefixOf(utf8(each.queue)), utf8(each.id), context.clusterVersion);
+    if (!force && family.some(isDue)) return error('KVD_BAD_REQUEST');
     const result = { type: 'erased', id: versions.erasures.length + 1, revision: this.revision + 1 } as const;
     const { writer } = context;
     if (writer !== null && supports(this.clusterVersion, 'erasure-guards')) {

@@ -19,6 +19,7 @@ import {
   type EnqueueDone,
 } from '@kvd/store-protocol';
 import { cancelerOf, cancelRequestOf } from './life-cycle-model.js';
+import { hasCompensationDue } from './deletion-model.js';
 import { callAt } from './erasure-model.js';
 import { type CallIdentity, enqueue, hashedIdentity } from './enqueue-model.js';
 import { digits, text, utf8 } from './entries.js';
@@ -74,6 +75,11 @@ const ANCESTORS_MAX = 256;
 export function cancelJob(branch: TxnBranchState, operation: CancelJob): Outcome {
   const job = jobKeysOf(operation);
   if (!isUnfinished(branch, job)) return { type: 'job-canceled', canceled: false };
+  if (
+    !operation.force &&
+    hasCompensationDue(storedView(branch), job.queue, job.id, branch.context.clusterVersion)
+  )
+    return 'KVD_BAD_REQUEST';
   return writeOnce(branch, job.jobKey, null) ?? { type: 'job-canceled', canceled: true };
 }
 

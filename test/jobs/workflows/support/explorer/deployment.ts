@@ -9,7 +9,7 @@ import { SteppedCluster } from './stepped-cluster.js';
 /** The state machine keeps the history of all trials. */
 const TRIALS_MAX = 300;
 
-// A replay gives a handler some real time for a missing call. The explorer's handlers await nothing else, so they will never make it.
+// A replay gives a handler some time for a missing call. The explorer's handlers await nothing else, so they will never make it.
 wrap(
   TurnTimer.prototype,
   'hasElapsed',

@@ -27,8 +27,6 @@ export const JOB_OPTIONS = { attempts: 3, backoffMs: DELAY_MS };
 
 export class Interpreter {
   readonly activities = new Set<Activity>();
-  /** The steps that are waiting for their `timeoutMs`, which goes by a real timer. */
-  readonly timeouts = new Set<Promise<unknown>>();
   hasSlowSteps = true;
   /** The version of the handlers that the current workers have. */
   version: 'old' | 'new' = 'old';
@@ -84,12 +82,10 @@ export class Interpreter {
         await job.finishWith('completed', op.add(`${COUNTERS}${path}.${oracle.inputOf(run.job)}`, 1));
         return input;
       case 'audited': {
-        let isCompensation = true;
         try {
           await this.execute(job, run, program.body, `${path}.try`, input);
-          isCompensation = false;
         } finally {
-          const audit = job.nonCancelable((job) => this.step(job, run, `${path}.audit`, { isCompensation }));
+          const audit = job.nonCancelable((job) => this.step(job, run, `${path}.audit`));
           await oracle.observeCompensation(run, `${path}.audit`, audit);
         }
         return input;
@@ -115,9 +111,7 @@ export class Interpreter {
           await this.execute(job, run, program.body, `${path}.try`, input);
         } catch (error) {
           if (program.type === 'hold' && (error as KvdError).code !== 'KVD_JOB_CANCELED') throw error;
-          const undo = job.nonCancelable((job) =>
-            this.step(job, run, `${path}.undo`, { isCompensation: true }, key),
-          );
+          const undo = job.nonCancelable((job) => this.step(job, run, `${path}.undo`, {}, key));
           await oracle.observeCompensation(run, `${path}.undo`, undo);
           throw error;
         }
@@ -142,7 +136,6 @@ export class Interpreter {
             throw error;
           }
         });
-        run.forks.add(path);
         if (program.type === 'race') run.races.set(path, paths);
         const fork =
           program.type === 'all' ? job.all(branches) : job.race(Object.fromEntries(branches.entries()));
@@ -157,7 +150,7 @@ export class Interpreter {
     job: Job,
     run: Run,
     path: string,
-    { timesOut = false, interruptible = false, isCompensation = false } = {},
+    { timesOut = false, interruptible = false } = {},
     undoes?: string,
   ): Promise<string> {
     const task = async ({ idempotencyKey, signal, attempt }: StepContext): Promise<string> => {
@@ -179,18 +172,14 @@ export class Interpreter {
       return idempotencyKey;
     };
     const options = { ...STEP_OPTIONS, interruptible, ...(timesOut && { timeoutMs: 1 }) };
-    const step = job.step(path, task, options);
-    if (!isCompensation) step.catch(() => run.failedSteps.add(path));
-    return this.oracle.observeCall(run, path, step);
+    const undone = undoes === undefined ? undefined : path.replace(/undo$/, 'do');
+    return this.oracle.observeCall(run, path, job.step(path, task, { ...options, undoes: undone }));
   }
 
   private async timeOut(run: Run, path: string, key: string, signal: AbortSignal): Promise<never> {
     this.oracle.onEffectBegun(run, path);
     this.oracle.onEffect(run, path, key);
-    const aborted = once(signal, 'abort');
-    this.timeouts.add(aborted);
-    await aborted;
-    this.timeouts.delete(aborted);
+    await once(signal, 'abort');
     throw signal.reason;
   }
 

@@ -8,7 +8,7 @@
  *    deadline had decided when the job was dispatched. No signal has to be sent twice.
  * 3. A tree is repaired from its root. `retryAll()` runs no child whose parent has received its failure, except to compensate. A retry is
  *    refused if and only if it cannot help, and the retries that the refusals recommend complete the job. A deployment alone fails no job.
- * 4. An effect happens under one idempotency key, and a transaction commits once, unless a `from` names it. A job that has undone nothing
+ * 4. An effect happens under one idempotency key, and a transaction commits once, unless a `from` names its success or `undone` its failure. A job that has undone nothing
  *    needs no `from`, and no job completes with a step that it has undone.
  */
 import type { JobHistoryEvent, RetryOptions } from '@kvd/client';
@@ -41,10 +41,6 @@ export interface Run {
   /** The branches that each fork has canceled, and the calls that were pending in those. */
   readonly losers: Map<string, readonly string[]>;
   readonly lostCalls: Set<string>;
-  readonly forks: Set<string>;
-  /** The steps that have failed, other than compensations, and those after which the handler has made a call that may undo them. */
-  readonly failedSteps: Set<string>;
-  readonly answeredSteps: Set<string>;
   /** True from a patch that is false after the loss of a worker, until a step has ended. That worker may have had the old code (rule H18). */
   mayFollowOldCode: boolean;
 }
@@ -139,9 +135,6 @@ export class Oracle {
       brokenSagas: new Set<string>(),
       begun: new Set<string>(),
       lostCalls: new Set<string>(),
-      forks: new Set<string>(),
-      failedSteps: new Set<string>(),
-      answeredSteps: new Set<string>(),
     };
     const run: Run = {
       job,
@@ -157,7 +150,6 @@ export class Oracle {
 
   async observeCall<T>(run: Run, path: string, call: Promise<T>): Promise<T> {
     run.pending.add(path);
-    for (const step of run.failedSteps) if (!areParallel(run, step, path)) run.answeredSteps.add(step);
     try {
       return await call;
     } finally {
@@ -300,13 +292,14 @@ export class Oracle {
   }
 
   /** `forgotten` are the outcomes that a `from` has forgotten. */
-  onRetried(job: ObservedJob, forgotten: readonly JobHistoryEvent[] = []): void {
-    // A call that has failed keeps its key, unless it is a step that may have been undone (rule R5).
-    if (forgotten.length > 0)
-      for (const path of this.of(job).run?.answeredSteps ?? []) this.keys.delete(path);
+  onRetried(job: ObservedJob, forgotten: readonly JobHistoryEvent[] = [], options: RetryOptions = {}): void {
+    const { undone = [], standing = [] } = options;
     // A child that is still pending would have had its outcome later.
     const repeated = [
-      ...forgotten.filter(({ outcome }) => outcome === 'done').map(({ name }) => baseNameOf(name)),
+      ...forgotten
+        .filter(({ name, outcome }) => outcome === 'done' && !standing.includes(name))
+        .map(({ name }) => baseNameOf(name)),
+      ...undone,
       ...this.jobs.all
         .filter(({ parent, isAwaited }) => forgotten.length > 0 && parent === job && isAwaited)
         .map(({ path }) => path),
@@ -322,7 +315,6 @@ export class Oracle {
     facts.retrying.clear();
     // A failed step has begun. If a retry reopens it after the loss of a worker, it is finished like one that was cut off (rule H4).
     if (facts.isInterrupted) for (const path of facts.failed) facts.interrupted.add(path);
-    if (forgotten.length > 0) facts.patches.clear();
     if (forgotten.length > 0 && !job.hasRequest)
       Object.assign(facts, { isRequested: false, isCanceledByParent: false, isCanceled: false });
   }
@@ -360,12 +352,12 @@ export class Oracle {
     return this.of(job).isDetached;
   }
 
-  /** A refusal needs a reason in the job's tree: a cancellation, a step in reaction to a failure, or a child that is gone. */
+  /** A refusal needs a reason in the job's tree: a cancellation, a step in reaction to a failure, a `from` behind an undone step, or a child that is gone. */
   onRetryRefused(job: ObservedJob, { from, force }: RetryOptions, error: unknown): void {
     const hasReason = (each: ObservedJob): boolean => {
       const { hasCompensated, hasAudited, isRequested, isCanceled } = this.of(each);
       if (isWithin(job.path, each.path) && (isRequested || isCanceled || each.hasRequest)) return true;
-      if (each === job) return !force && from === undefined && (hasCompensated || hasAudited);
+      if (each === job) return hasCompensated || (!force && from === undefined && hasAudited);
       const isInTheWay = each.state === 'deleted' || (from !== undefined && each.isAwaited);
       return isWithin(each.path, job.path) && (hasCompensated || hasAudited || isRequested || isInTheWay);
     };
@@ -423,11 +415,4 @@ export class Oracle {
 
 function isInLoser({ losers }: Run, path: string): boolean {
   return [...losers.values()].flat().some((branch) => isWithin(path, branch));
-}
-
-/** True if the calls are in different branches of one fork. */
-function areParallel({ forks }: Run, a: string, b: string): boolean {
-  const [first, second] = [a.split('.'), b.split('.')];
-  const shared = first.findIndex((part, index) => part !== second[index]);
-  return forks.has(first.slice(0, shared).join('.'));
 }

@@ -6,6 +6,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { KvdClient } from '@kvd/client';
 import { decodeCommand, type TxnOperation } from '@kvd/store-protocol';
 import { type Clock, connectInMemory, EPOCH_MS, MemoryReplica, type Pending } from '../memory-replica.js';
+import { fireShortTimer } from './virtual-timers.js';
 
 export interface HeldCommit<Owner> extends Pending {
   readonly owner: Owner;
@@ -26,13 +27,14 @@ export class SteppedCluster<Owner> extends MemoryReplica {
 
   /** The client of an operator has no owner. Its requests are served at once, as are reads and the upkeep of a worker's session. */
   connect(owner?: Owner): Promise<KvdClient> {
-    return connectInMemory(queueMicrotask, (pending) => {
+    const client = connectInMemory(queueMicrotask, (pending) => {
       const operations = owner === undefined ? undefined : jobOperationsOf(pending);
       const commit = operations && { ...pending, owner: owner as Owner, operations };
       if (commit === undefined || this.unheld.includes(commit.owner)) return void this.inbox.push(pending);
       this.onSent(commit);
       this.held.push(commit);
     });
+    return this.until(client);
   }
 
   commit(commit: HeldCommit<Owner>): void {
@@ -55,7 +57,7 @@ export class SteppedCluster<Owner> extends MemoryReplica {
       const requests = this.inbox.splice(0);
       for (const pending of requests) await this.serve(pending);
       if (requests.length > 0 || process.getActiveResourcesInfo().includes('Immediate')) continue;
-      if (!(await this.fireTimers())) return;
+      if (!fireShortTimer() && !(await this.fireTimers())) return;
     }
   }
 

@@ -2,9 +2,9 @@
  * Runs one program, one event at a time. Between two events it lists what can happen next, and a chooser decides.
  * Afterward an operator repairs the job as the manual says.
  */
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { JobHistoryEvent, KvdClient, RetryOptions } from '@kvd/client';
 import { CANCEL_REQUEST, type KvdError, op } from '@kvd/store-protocol';
+import { adviceIn, UNKNOWN_STEP } from './advice.js';
 import type { Deployment } from './deployment.js';
 import {
   ATTEMPT_TIMEOUT_MS,
@@ -44,7 +44,6 @@ export interface TrialResult {
 const EVENTS_MAX = 1_000;
 /** Each job of a tree may need a retry for its compensations, and another to go on. */
 const REPAIRS_MAX = 16;
-const NAMED_JOB = /job '([^']+)' of queue '(\w+)'/g;
 
 export async function runTrial(
   deployment: Deployment,
@@ -137,9 +136,6 @@ class Trial {
     cluster.wallMs += 1;
     await run?.();
     await cluster.settle();
-    // A suspect of a crash waits for its previous run, which a timer of one ms ends. This later timer fires after that one.
-    if (this.hasLostWorker && label.startsWith('dispatch')) await sleep(1).then(() => cluster.settle());
-    while (interpreter.timeouts.size > 0) await cluster.until(Promise.all(interpreter.timeouts));
     const cutOff = [...interpreter.activities].filter(({ run }) => run.job.state !== 'running');
     for (const activity of cutOff) activity.end('throws');
     if (cutOff.length > 0) await cluster.settle();
@@ -325,11 +321,19 @@ class Trial {
       await this.cluster.until(this.kv.queue(job.queue).retry(job.id, options));
     } catch (error) {
       if ((error as KvdError).code !== 'KVD_BAD_REQUEST') throw error;
+      const { message } = error as KvdError;
+      // Nothing undoes a call of these programs that has failed, so its effect stands if it has had one.
+      const answer = adviceIn(message).at(-1)?.options;
+      if (message.includes('may or may not stand')) return this.retry(job, answer);
       this.oracle.onRetryRefused(job, options, error);
-      return (error as KvdError).message;
+      return message;
     }
     this.interpreter.hasSlowSteps = false;
-    this.oracle.onRetried(job, history.slice(history.findIndex(({ name }) => name === options.from)));
+    this.oracle.onRetried(
+      job,
+      history.slice(history.findIndex(({ name }) => name === options.from)),
+      options,
+    );
     return undefined;
   }
 
@@ -373,14 +377,14 @@ class Trial {
     const wasCanceled = oracle.isCanceled(root);
     let refusal: string | undefined;
     const run = async (): Promise<void> => {
-      if (wasCanceled && this.lastRefusal !== undefined) return this.follow(this.lastRefusal, root);
+      if (wasCanceled && this.lastRefusal !== undefined) return this.follow(this.lastRefusal);
       refusal = await this.retry(root);
       if (refusal === undefined) return;
-      if (wasCanceled && refusal.includes('no compensation has failed')) {
+      if (wasCanceled && /no compensation (has failed|to repeat)/.test(refusal)) {
         oracle.checkCompensated(root, 1);
         this.lastRefusal = refusal;
       }
-      await this.follow(refusal, root);
+      await this.follow(refusal);
     };
     await this.perform({ label: 'the operator repairs the job', run });
     await this.explore();
@@ -394,18 +398,17 @@ class Trial {
       oracle.report(3, 'a retry was accepted, and has changed nothing');
   }
 
-  /** The operator knows which steps undo others. A job that has none is forced, and any other starts over. */
-  private async follow(refusal: string, refused: ObservedJob): Promise<void> {
-    const [, id = refused.id, queue = refused.queue] = [...refusal.matchAll(NAMED_JOB)].at(-1) ?? [];
-    const job = this.jobs.get(queue, id) as ObservedJob;
+  /** The operator types a command that the refusal shows: `--force` if nothing was undone, and otherwise the first. */
+  private async follow(refusal: string): Promise<void> {
+    const commands = adviceIn(refusal);
+    const job = this.jobs.get(commands[0]?.queue ?? '', commands[0]?.id ?? '');
+    if (job === undefined) return this.oracle.report(3, `a refusal shows no command: ${refusal}`);
     if (job.state !== 'failed') return;
-    const isForced = !this.oracle.hasCompensated(job) && !/was canceled|no longer exists/.test(refusal);
-    const options = isForced
-      ? { force: true }
-      : ({ from: (await this.historyOf(job))[0]?.name, revoke: CANCEL_REQUEST } as const);
+    const forced = commands.find(({ options }) => options.force && !this.oracle.hasCompensated(job));
+    const { options } = (forced ?? commands[0]) as (typeof commands)[number];
+    const from = options.from === UNKNOWN_STEP ? (await this.historyOf(job))[0]?.name : options.from;
     this.trace.push(`  ${refusal}`);
-    // The refusal for a child is followed as if the operator had met it there.
-    const next = await this.retry(job, job === refused ? options : {});
-    if (next !== undefined && next !== refusal) await this.follow(next, job);
+    const next = await this.retry(job, { ...options, from });
+    if (next !== undefined && next !== refusal) await this.follow(next);
   }
 }

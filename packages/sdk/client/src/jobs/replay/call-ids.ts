@@ -58,8 +58,8 @@ export class CallIds {
   private lastRecord = { number: 0, entries: [] as Entry[] };
   /** The names of the call records that are stored, or about to be. */
   private readonly recordNames = new Set<string>();
-  /** The records that have changed, by name. */
-  private readonly unsaved = new Map<string, Entry[]>();
+  /** The records that have changed, by name. Null stands for a deletion. */
+  private readonly unsaved = new Map<string, Entry[] | null>();
   /** The entries that no record has yet. */
   private readonly newEntries = new Map<Call, Entry[]>();
 
@@ -145,6 +145,10 @@ export class CallIds {
     this.recordNames.add(name);
   }
 
+  clearFlag(name: string): void {
+    if (this.recordNames.delete(name)) this.unsaved.set(name, null);
+  }
+
   hasFlag(name: string): boolean {
     return this.recordNames.has(name);
   }
@@ -168,14 +172,20 @@ export class CallIds {
   }
 
   /** Returns up to `max` changed records, and what to call when they are stored. A call may change one of them meanwhile. */
-  changes(max: number): { readonly records: readonly [name: string, value: string][]; onSaved(): void } {
+  changes(max: number): {
+    readonly records: readonly [name: string, value: string | null][];
+    onSaved(): void;
+  } {
     const taken = [...this.unsaved]
       .slice(0, max)
-      .map(([name, calls]) => ({ name, calls, length: calls.length }));
+      .map(([name, calls]) => ({ name, calls, length: calls?.length }));
     return {
-      records: taken.map(({ name, calls }) => [name, JSON.stringify({ withdrawn: { sinceMs: 0 }, calls })]),
+      records: taken.map(({ name, calls }) => [
+        name,
+        calls && JSON.stringify({ withdrawn: { sinceMs: 0 }, calls }),
+      ]),
       onSaved: () => {
-        for (const { name, calls, length } of taken) if (calls.length === length) this.unsaved.delete(name);
+        for (const { name, calls, length } of taken) if (calls?.length === length) this.unsaved.delete(name);
       },
     };
   }

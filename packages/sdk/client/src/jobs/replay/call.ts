@@ -5,8 +5,10 @@ import { markPermanent } from '../permanent-error.js';
 
 /** The maximum number of characters of a call's name quoted in a message. */
 export const NAME_SHOWN_MAX = 200;
-/** The record that skipped-calls.ts writes. */
+/** The record that lists the calls which a request to cancel has skipped (rule H10). A replay ignores it. */
 export const SKIPPED_STEP = 'kvd:skipped';
+/** The record of a workflow that has thrown an error of its own, and may be retried with corrected code. A replay ignores it. */
+export const THREW_STEP = 'kvd:threw';
 /** More canceled calls than a job can have come from a loop that catches every error. */
 export const CANCELED_CALLS_MAX = JOB_STEPS_MAX + JOB_WAITS_MAX;
 /** The step in which `job.finishIfSignalsRead()` runs. */
@@ -17,6 +19,7 @@ export interface JobScope {
   /** The scope through whose job it was opened. */
   readonly parent?: JobScope | undefined;
   readonly isNonCancelable: boolean;
+  readonly hasPendingEffect?: boolean;
   /** True if `other` is in another branch of a race, whose end would cancel this scope. */
   canLoseTo?(other: JobScope | undefined): boolean;
   /** True if `other` is in another branch of a `race` or an `all`, so that neither sees the other's outcomes. */
@@ -78,6 +81,8 @@ export abstract class Call {
   scope: JobScope | undefined;
   /** Set if its branch was canceled before it settled. */
   loss: BranchLoss | undefined;
+  /** The steps whose `undoes` names it. */
+  readonly undoneBy: Call[] = [];
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
 
@@ -105,6 +110,11 @@ export abstract class Call {
   /** True if no cancellation of the job reaches it, although a `race` or an `all` inside `job.nonCancelable()` may cancel it. */
   get mayCompensate(): boolean {
     return this.isProtected || protectorsOf(this.scope).length > 0;
+  }
+
+  /** True if the handler has protected it, or has said what it undoes. */
+  get isCompensation(): boolean {
+    return this.mayCompensate;
   }
 
   get isSleepOrSignal(): boolean {

@@ -27,29 +27,26 @@ interface LinkedChild {
 }
 
 /**
- * `names` are those of the waits, which have the children's ids. A replay repeats the requests, without effect. With `isFinal`, no
+ * `names` are those of the waits, which have the children's ids. A replay repeats the requests, without effect. They are final, so no
  * child waits for a further attempt (rule J12).
  */
 export async function cancelChildren(
   { context, reference }: Dispatch,
   names: ReadonlySet<string>,
-  { isFinal = false } = {},
 ): Promise<void> {
-  if (names.size === 0) return;
   const { kv, keys, session } = context;
   const { queue, id } = reference;
   const waits = await retryTransient(
     () => readWaits(historyReader(kv, LINEARIZABLE), keys, id),
     session.signal,
   );
-  const finality = isFinal && { isFinal };
-  const requests = waits.flatMap(({ name, child, outcome, reopened, revision }) => {
-    if (child === undefined || !names.has(name) || (outcome !== undefined && !isFinal)) return [];
+  const requests = waits.flatMap(({ name, child, reopened, revision }) => {
+    if (child === undefined || !names.has(name)) return [];
     // Rule J5: any client that may write this queue can name any job as a child, so the child has to confirm the link.
     const keyOf = (kind: string): string => `${queuePrefix(child.queue)}${kind}/${child.id}`;
     const hasLink = (end?: 'failed'): Compare =>
       compare.value(keyOf('parent'), '=', JSON.stringify({ queue, id, name, outcome: end }));
-    const operation = { ...op.requestCancel(child.queue, child.id, { required: false }), ...finality };
+    const operation = { ...op.requestCancel(child.queue, child.id, { required: false }), isFinal: true };
     // An operator may have retried the child since it has failed. That counts only if the parent has not reopened its call.
     const hasFailed = [hasLink('failed'), ...(reopened ? [] : [compare.exists(keyOf('failed'))])];
     return { ...child, revision, isLinked: hasLink(), hasFailed, operation };
@@ -66,15 +63,14 @@ export async function cancelChildren(
     const [first] = batch;
     // One child that has just ended must not keep the others from being asked.
     if (batch.length > 1) await Promise.all(batch.map((request) => commit([request])));
-    else if (isFinal && conditions !== first?.hasFailed) await commit(batch, first?.hasFailed);
+    else if (conditions !== first?.hasFailed) await commit(batch, first?.hasFailed);
   };
   while (requests.length > 0) {
     const batch = requests.splice(0, BATCH_REQUESTS_MAX);
     await commit(batch);
-    if (isFinal)
-      await Promise.all(
-        batch.map((child) => retryTransient(() => deleteOrWake(context, child), session.signal)),
-      );
+    await Promise.all(
+      batch.map((child) => retryTransient(() => deleteOrWake(context, child), session.signal)),
+    );
   }
 }
 

@@ -2,6 +2,7 @@
 import type { JobRecord, KvdError, StoredHistory, WaitTarget } from '@kvd/store-protocol';
 import type { Dispatch } from '../dispatch.js';
 import type { Call, CallIdentity } from './call.js';
+import type { Compensations } from './compensations.js';
 import type { ErrorDecoder } from './error-codec.js';
 import type { HistoryStore } from './history-store.js';
 import type { ReplayOrder } from './replay-order.js';
@@ -50,8 +51,6 @@ export interface ControlFlow {
   readonly cancelRequest: CancelRequest;
   readonly hasWork: boolean;
   hasLost(call: Call): boolean;
-  /** Returns true if the step has to wait for earlier calls. It calls `begin` after those. */
-  delays(call: Call, begin: () => void): boolean;
   onCancelRequest(): void;
   /** Returns false if no compensation was waiting for earlier calls. */
   beginDelayed(): boolean;
@@ -64,6 +63,7 @@ export interface CallContext {
   readonly options: ReplayOptions;
   readonly record: JobRecord;
   readonly flow: ControlFlow;
+  readonly compensations: Compensations;
   readonly scope: StepScope;
   readonly order: ReplayOrder;
   readonly writes: WriteQueue;

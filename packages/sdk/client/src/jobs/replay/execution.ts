@@ -5,6 +5,7 @@
  * This file takes the handler's calls, and connects the parts that deal with them. What happens next is decided in turns (turns.ts).
  */
 import {
+  APPLIED_RETRY,
   hasLostWorker,
   type JobRecord,
   type KvdError,
@@ -15,10 +16,19 @@ import {
   type WaitTarget,
 } from '@kvd/store-protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
-import { type Call, type CallIdentity, type JobScope, replayError, SKIPPED_STEP } from './call.js';
+import {
+  type Call,
+  type CallIdentity,
+  type JobScope,
+  replayError,
+  SKIPPED_STEP,
+  THREW_STEP,
+} from './call.js';
 import { CallIds } from './call-ids.js';
 import { CallLog } from './call-log.js';
+import { Compensations } from './compensations.js';
 import type { ExecutionHost, ReplayOptions } from './context.js';
+import { withCauses } from './error-causes.js';
 import { retryEventOf } from './failed-attempt.js';
 import { HistoryOrigin } from './history-origin.js';
 import { HistoryStore } from './history-store.js';
@@ -27,21 +37,23 @@ import { Progress } from './progress.js';
 import { Rechecks } from './rechecks.js';
 import { ReplayCheck } from './replay-check.js';
 import { ReplayOrder } from './replay-order.js';
-import { SkippedCalls } from './skipped-calls.js';
 import { StepScope } from './step-scope.js';
-import { type StepRequest, Steps } from './steps.js';
-import { isCausedByCancellation } from './structured/cancellation-audit.js';
+import type { StepRequest } from './step-call.js';
+import { Steps } from './steps.js';
 import { StructuredFlow } from './structured/structured-flow.js';
 import { type TurnContext, Turns } from './turns.js';
+import { isCancellation } from './unhandled.js';
 import { WaitCall } from './wait-call.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
 import { Waits } from './waits.js';
 import { WriteQueue } from './write-queue.js';
 
+const SKIPPED_NAMES_MAX = 500;
+
 /** What is stored with the end of an attempt. */
 export interface AttemptRecord {
   readonly operations: readonly TxnOperation[];
-  /** True for a clean cancellation (rule J18). */
+  /** True for a cancellation that is clean, provided that every call which has failed is undone (rule J21). */
   readonly isCanceled: boolean;
 }
 
@@ -61,9 +73,9 @@ export class Execution implements TurnContext {
   readonly steps: Steps;
   readonly waits: Waits;
   readonly flow: StructuredFlow;
-  readonly skippedCalls = new SkippedCalls(this);
   readonly progress = new Progress();
   readonly calls = new CallLog();
+  readonly compensations: Compensations = new Compensations(this);
   readonly origin = new HistoryOrigin(this);
   readonly patches = new Patches(this);
   readonly rechecks = new Rechecks();
@@ -257,8 +269,9 @@ export class Execution implements TurnContext {
 
   /** `operations` tell the next attempt what to reopen. They belong in the transaction that ends this one. */
   endAttempt(thrown: unknown, isFinal: boolean, scope?: JobScope): AttemptRecord {
-    const { store, options, skippedCalls, calls: log, hasPassedOverOutcomes, flow } = this;
+    const { store, options, calls: log, hasPassedOverOutcomes, flow } = this;
     const { cancelRequest, hiddenErrors } = flow;
+    const skipped = [...flow.cancellations.skipped].slice(0, SKIPPED_NAMES_MAX);
     const isRequested = this.turns.feed.request !== undefined;
     try {
       const event = retryEventOf({
@@ -273,26 +286,35 @@ export class Execution implements TurnContext {
         hiddenErrors,
         hasPassedOverOutcomes,
       });
-      if (event === undefined) return NO_RECORD;
+      if (event === undefined) {
+        const record = { name: THREW_STEP, result: 'null', event: APPLIED_RETRY };
+        const hasThrown = isFinal && options.isWorkflow && log.length > 0 && !this.check.hasJustThrown;
+        return { ...NO_RECORD, operations: hasThrown ? store.operationsFor([record]) : [] };
+      }
       const { steps: failedSteps, waits: failedWaits } = event.compensations ?? NO_CALLS;
       const hasCompensated = event.isCanceled === true && failedSteps.length + failedWaits.length === 0;
-      const leftovers = hasCompensated ? flow.leftoversOf(thrown) : {};
-      // Rule J18: a handler of work() may have effects outside of its steps. That of kvctl has none, but forgets the step that failed an attempt.
-      const knowsAllEffects = options.isWorkflow || (options.mayWait && !this.wasInterrupted);
+      const isIncomplete = hasCompensated && (flow.hasFailedCleanup(thrown) || skipped.length > 0);
+      // A handler of work() may have effects outside of its steps. That of kvctl has none.
       const isCanceled =
-        knowsAllEffects &&
+        options.mayWait &&
         hasCompensated &&
-        Object.keys(leftovers).length === 0 &&
-        isCausedByCancellation(thrown);
+        !isIncomplete &&
+        this.compensations.unfinished.size === 0 &&
+        withCauses(thrown).values().some(isCancellation);
       const stored: RetryEvent = {
         ...event,
-        steps: skippedCalls.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP],
-        ...leftovers,
+        steps: skipped.length === 0 ? event.steps : [...event.steps, SKIPPED_STEP],
+        ...(isIncomplete && { isIncomplete }),
+        ...(isCanceled && { mayBeClean: true }),
       };
-      return {
-        operations: store.operationsFor([{ name: RETRY_STEP, result: 'null', event: stored }]),
-        isCanceled,
-      };
+      const listing = { type: 'step', call: SKIPPED_STEP, after: store.seenSequence } as const;
+      const records = [
+        ...(skipped.length > 0
+          ? [{ name: SKIPPED_STEP, result: JSON.stringify(skipped), event: listing }]
+          : []),
+        { name: RETRY_STEP, result: 'null', event: stored },
+      ];
+      return { operations: store.operationsFor(records), isCanceled };
     } catch {
       // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.
       return NO_RECORD;

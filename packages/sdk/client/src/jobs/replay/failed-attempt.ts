@@ -2,15 +2,14 @@
  * Works out what a retry must reopen after a handler has thrown or released its job. No I/O.
  *
  * A *reaction* to a failure is a step or a child that began after the handler had received it, unless the failure has ended the job
- * and a parallel branch has just gone on. It may be a compensation, so the failure is no longer simply repeated (rule R4).
+ * and a parallel branch has just gone on. It may be a compensation, so the failure is no longer simply repeated (rule R3).
  */
 import { CANCEL_REQUEST, isError, type ReopenedCalls, type RetryEvent } from '@kvd/store-protocol';
 import { type Call, FINISH_STEP, type JobScope, protectorsOf } from './call.js';
 import type { CallLog } from './call-log.js';
-import { compensatedSteps } from './compensated-steps.js';
 import type { CancelRequest, ReplayOptions } from './context.js';
 import { withCauses } from './error-causes.js';
-import { StepCall } from './steps.js';
+import { StepCall } from './step-call.js';
 import { isCancellation } from './unhandled.js';
 import { WaitCall } from './wait-call.js';
 
@@ -44,7 +43,7 @@ const PROGRAMMING_ERRORS: ReadonlySet<string> = new Set([
   'SyntaxError',
 ]);
 
-/** Returns undefined if no call has failed. */
+/** Returns undefined if the next attempt can simply replay the history. */
 export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   const { log, isFinal } = attempt;
   const { calls } = log;
@@ -68,26 +67,35 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     .toReversed();
   // What the handler has passed over may have compensated for the failure that its cancellation has replaced.
   const hasReplacedFailure = attempt.isRequested && attempt.hasPassedOverOutcomes;
-  const seen = [...calls, ...failures.filter(({ call }) => !call)].filter(({ failure }) => failure);
-  const compensated = isFinal ? compensatedSteps(calls, effects, seen, hasReplacedFailure) : [];
+  const causes = causesOf(attempt, failures);
+  // Rule R3: a replay would throw the handler's own error again, and corrected code must not go on behind a compensation.
+  const isOwnError =
+    isFinal && isWorkflow && !causes.some(({ call, name }) => call || name === CANCEL_REQUEST);
+  const ownReactions = isOwnError
+    ? effects.filter((call) => call.isCompensation && call.name !== FINISH_STEP)
+    : [];
+  const repeatsNothing = isOwnError && calls.length > 0 && !isBug(attempt.thrown) && !attempt.isRequested;
   const hasFailedLoser = calls.some((call) => call.loss !== undefined && isCanceledAndFailed(call));
   // Without a record, a retry would take the child of a loser for the cause, and run it again.
-  if (failures.length === 0 && !hasFailedLoser && compensated.length === 0) return undefined;
+  if (failures.length === 0 && !hasFailedLoser && ownReactions.length === 0 && !repeatsNothing)
+    return undefined;
 
   /** Newest first. Another try with the same name is no reaction, and neither is the next task of a pool. */
   function* reactionsTo(failure: Failure): Generator<Call> {
     const { name, settledAt } = failure;
+    yield* failure.call?.undoneBy ?? [];
     for (const call of effects) {
       if (call.begunAt < settledAt) return;
       const isOther = call.name !== name || (call.failure === undefined && !log.sharedNames.has(name));
-      const hasGoneOn = chain.has(failure.failure?.error) && !call.mayCompensate && isBeside(failure, call);
+      const hasGoneOn = chain.has(failure.failure?.error) && !call.isCompensation && isBeside(failure, call);
       if (isOther && !hasGoneOn) yield call;
     }
   }
   const hasNoReaction = (failure: Failure): boolean => reactionsTo(failure).next().done === true;
-  const causes = causesOf(attempt, failures);
-  const needsFrom = isFinal && (!causes.every(hasNoReaction) || hasReplacedFailure);
   const unanswered = isFinal ? failures.filter(hasNoReaction) : [];
+  const isInVain = repeatsNothing && !unanswered.some(({ call }) => call);
+  const needsFrom =
+    isFinal && (!causes.every(hasNoReaction) || hasReplacedFailure || ownReactions.length > 0 || isInVain);
   // Rule H16: in work(), a step's error is final once a later step has begun, because that may be its compensation.
   const unhandled = !isWorkflow
     ? failures.filter((failure) => failure.call instanceof StepCall && hasNoReaction(failure))
@@ -98,10 +106,14 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
 
   const reactions = (needsFrom ? causes : [...reopened])
     .slice(0, REACTIONS_MAX)
-    .flatMap((failure) => [...reactionsTo(failure)].reverse());
+    .flatMap((failure) => [...reactionsTo(failure)].reverse())
+    .concat(ownReactions.toReversed());
   const isLeftUndone = (failure: Failure): boolean =>
     chain.has(failure.failure?.error) ||
     attempt.hiddenErrors.has(failure.failure?.error) ||
+    (failure.call as StepCall).targets
+      ?.values()
+      .some(({ undoneBy }) => undoneBy.every((each) => each.failure)) ||
     ![...reactionsTo(failure)].some((call) => call.failure === undefined && !isBeside(failure, call));
   const compensations = failures.filter(
     (failure) => failure.call?.mayCompensate && failure.name !== FINISH_STEP && isLeftUndone(failure),
@@ -123,7 +135,6 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     needsFrom,
     ...(needsFrom && { forced: callsToReopen(calls, forced, forced) }),
     ...(isFinal && {
-      compensated,
       compensations: callsToReopen(
         calls.filter((call) => call.mayCompensate),
         compensations,
@@ -168,13 +179,14 @@ function callsToReopen(
   };
 }
 
-/** Rule R4: a release reopens neither the failure of a parallel branch, nor one that has led to the compensation which it interrupts. */
+/** A release reopens neither the failure of a parallel branch, nor one that a step undoes or that has led to the compensation which it interrupts. */
 function isSpared(failure: Failure, { log, scope, options }: FailedAttempt): boolean {
   const [protector] = protectorsOf(scope);
   const isInside = (call?: Call): boolean => protectorsOf(call?.scope).some((each) => each === protector);
   const isActive = (call: Call): boolean => call.mayCompensate && !call.isSettled && !isBeside(failure, call);
   const compensates = (call: Call): boolean => (isInside(call) ? !isInside(failure.call) : isActive(call));
   const later = log.calls.filter(({ begunAt }) => begunAt >= failure.settledAt);
+  if (failure.call?.undoneBy.length) return true;
   return options.isWorkflow && (isBeside(failure, { scope }) || later.some(compensates));
 }
 

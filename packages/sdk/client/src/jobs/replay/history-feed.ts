@@ -12,7 +12,6 @@ import {
   type StoredWait,
 } from '@kvd/store-protocol';
 import { SKIPPED_STEP } from './call.js';
-import type { SkippedCalls } from './skipped-calls.js';
 import type { CallContext } from './context.js';
 import type { Patches } from './patches.js';
 import type { ReplayCheck } from './replay-check.js';
@@ -29,7 +28,6 @@ export class HistoryFeed {
     private readonly context: CallContext,
     private readonly steps: Steps,
     private readonly waits: Waits,
-    private readonly skippedCalls: SkippedCalls,
     private readonly patches: Patches,
     private readonly check: ReplayCheck,
   ) {}
@@ -43,6 +41,8 @@ export class HistoryFeed {
     }
     this.steps.repetitions = repetitionsIn(history.steps);
     this.steps.cutOff = cutOffCallsIn(history.steps);
+    this.context.compensations.load(history);
+    this.check.onLoaded(history);
     const entries = orderedEntries(history);
     const lastRetry = entries.findLastIndex(
       ({ step }) => step?.name === RETRY_STEP && step.event?.type === 'retry' && step.event.isApplied,
@@ -77,10 +77,7 @@ export class HistoryFeed {
     backoffs: ReadonlySet<string>,
   ): void {
     const { order, store } = this.context;
-    if (entry.step?.name === SKIPPED_STEP) {
-      this.skippedCalls.stored = entry.step.result;
-      return;
-    }
+    if (entry.step?.name === SKIPPED_STEP) return;
     if (entry.step !== undefined) {
       if (this.patches.load(entry.step, history.steps) || this.steps.load(entry.step, isRequired))
         order.stored.steps = order.length;

@@ -16,7 +16,7 @@ import {
   type StoredStep,
 } from '@kvd/store-protocol';
 import { type Call, quoted, replayError, SKIPPED_STEP } from './call.js';
-import { StepCall } from './steps.js';
+import { StepCall } from './step-call.js';
 import type { TurnContext } from './turns.js';
 import { WaitCall } from './wait-call.js';
 

@@ -268,7 +268,9 @@ export class HistoryStore {
     const changes = this.ids.changes(CALL_RECORDS_PER_COMMIT);
     const keyOf = (name: string): string => context.keys.prefix + waitKey(reference.id, name);
     const revision = await commit([
-      ...changes.records.map(([name, value]) => op.put(keyOf(name), value)),
+      ...changes.records.map(([name, value]) =>
+        value === null ? op.delete(keyOf(name)) : op.put(keyOf(name), value),
+      ),
       ...operations,
     ]);
     changes.onSaved();

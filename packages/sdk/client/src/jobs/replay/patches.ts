@@ -7,14 +7,21 @@
  * Persists: true as the step `kvd:patch:NAME`, which a handler without the call cannot replay. False as a flag (call-ids.ts), which such
  *   a handler ignores, so that it can still take the job.
  */
-import { CALL_RECORD_PREFIX, PATCH_STEP_PREFIX, RETRY_STEP, type StoredStep } from '@kvd/store-protocol';
+import {
+  CALL_RECORD_PREFIX,
+  PATCH_STEP_PREFIX,
+  RETRY_STEP,
+  type StoredStep,
+  withOuterSteps,
+} from '@kvd/store-protocol';
 import { isRefusal, quoted, refusalError } from './call.js';
 import { type CallIds, hashOf } from './call-ids.js';
 import type { CallLog } from './call-log.js';
 import type { CallContext } from './context.js';
 import { type Deferred, deferred } from './deferred.js';
 import type { Outcome } from './replay-order.js';
-import { StepCall, type Steps } from './steps.js';
+import { StepCall } from './step-call.js';
+import type { Steps } from './steps.js';
 import type { Waits } from './waits.js';
 
 /** An upper bound for the size of the step. */
@@ -80,11 +87,13 @@ export class Patches {
       this.undecided.delete(name);
       this.offer(outcome, answer);
     }
+    const { standing } = this.context.compensations;
     const mayHaveBeenPassed = this.hasEarlierRunGoneOn || this.context.steps.mayFollowLostStep;
     const unpatched: Deferred<boolean>[] = [];
     for (const [name, answer] of this.undecided) {
       const flag = `${CALL_RECORD_PREFIX}unpatched/${hashOf(name)}`;
-      if (mayHaveBeenPassed) ids.setFlag(flag);
+      // A retry with `from` may have forgotten the step of a patch, but not its answer.
+      if (mayHaveBeenPassed && !standing.has(name)) ids.setFlag(flag);
       if (ids.hasFlag(flag)) unpatched.push(answer);
       else this.store(name, answer);
     }
@@ -98,7 +107,12 @@ export class Patches {
    * received it, but a call that this run has yet to make does.
    */
   get hasEarlierRunGoneOn(): boolean {
-    const { order, steps, waits, store, calls } = this.context;
+    const { order, steps, waits, store, calls, compensations } = this.context;
+    const made = new Set(calls.calls.flatMap(({ id, storedId }) => [id, storedId]));
+    const isAhead = (id: string): boolean =>
+      !id.startsWith('kvd:') && !withOuterSteps(id).some((each) => made.has(each));
+    // The effect of such a call may stand, and the new path would cause it under another key.
+    if (compensations.standing.values().some(isAhead)) return true;
     // This run has repeated a step after a retry, so it is ahead of the earlier ones, whose other calls it may never make.
     if (calls.calls.some((call) => call instanceof StepCall && call.isSettled && !call.isReplayed))
       return false;
@@ -111,8 +125,7 @@ export class Patches {
       return true;
     // A retry has just forgotten these calls, or a release has cut them off.
     const { steps: stepIds = [], waits: waitIds = [] } = store.appliedRetry ?? {};
-    const made = new Set(calls.calls.flatMap(({ id, storedId }) => [id, storedId]));
-    return [...stepIds, ...waitIds, ...steps.cutOff].some((id) => !made.has(id) && !id.startsWith('kvd:'));
+    return [...stepIds, ...waitIds, ...steps.cutOff].some(isAhead);
   }
 
   private store(name: string, answer: Deferred<boolean>): void {

@@ -3,8 +3,8 @@
  * it must make exactly the calls of the history. In `work()`, steps may be added and removed, unless another call with the same
  * name could get the wrong outcome. No I/O.
  */
-import { baseNameOf, type KvdError } from '@kvd/store-protocol';
-import { type Call, changedHandlerError, quoted, replayError } from './call.js';
+import { baseNameOf, type KvdError, type StoredHistory } from '@kvd/store-protocol';
+import { type Call, changedHandlerError, quoted, replayError, THREW_STEP } from './call.js';
 import type { CallContext } from './context.js';
 import type { Outcome } from './replay-order.js';
 
@@ -13,11 +13,20 @@ export class ReplayCheck {
   isStrict: boolean;
   /** True if a retry has reopened something, so that the handler may take another path than its history. */
   hasRetried = false;
+  /** True if the handler has thrown, and the retry has reopened nothing. The job has done nothing since. */
+  hasJustThrown = false;
   /** The names of the calls that the history had. */
   private readonly replayedNames = new Set<string>();
 
   constructor(private readonly context: CallContext) {
     this.isStrict = context.options.isWorkflow;
+  }
+
+  onLoaded({ steps, waits }: StoredHistory): void {
+    const { name, event, revision = 0 } = steps.at(-1) ?? {};
+    const mustFail = event?.type === 'retry' && event.needsFrom && !this.context.store.isRetryDeferred;
+    this.hasJustThrown =
+      (name === THREW_STEP || mustFail) && waits.every((each) => each.revision <= revision);
   }
 
   onMatched(call: Call): void {

@@ -11,7 +11,7 @@ import { badRequest } from '../../checks.js';
 import { TIMER_MS_MAX } from '../../timeouts.js';
 import { quoted } from './call.js';
 
-/** Options of `job.step()`. Only `queue.workflow()` retries steps, so `queue.work()` accepts only the last three. */
+/** Options of `job.step()`. Only `queue.workflow()` retries steps, so `queue.work()` accepts only the last four. */
 export interface StepOptions {
   /** The maximum number of attempts of this step. Default: the job's `attempts`. */
   readonly attempts?: number | undefined;
@@ -29,9 +29,16 @@ export interface StepOptions {
    * step from beginning. One that has begun runs to its end, with its remaining attempts.
    */
   readonly interruptible?: boolean | undefined;
+  /**
+   * The name of the step or child whose effect is gone once this step has succeeded, or a list of such names. This step begins when those
+   * have ended. A retry with `from` then gives them new idempotency keys, and their failure does not keep a cancellation from being clean.
+   * A name is looked up in this branch, and then in the enclosing ones. If several calls have it there, the step says nothing, and the worker warns.
+   * A step inside another cannot have this option. Default: none.
+   */
+  readonly undoes?: string | readonly string[] | undefined;
 }
 
-/** What the function of a step receives. In `queue.work()`, it does so only if the step has options. */
+/** What the function of a step receives. */
 export interface StepContext {
   /** Fires when the attempt times out, the job is deleted or lost, or the job has ended without this step. With `interruptible`, also when it is canceled. */
   readonly signal: AbortSignal;
@@ -40,7 +47,7 @@ export interface StepContext {
   /**
    * Identifies this call to other systems. It is the same in every attempt of the call, also after `queue.retry()`, and
    * differs for every other call and job. A call gets a new key if the option `from` of `queue.retry()` makes it run again
-   * after it has succeeded, or after it has failed and may have been compensated.
+   * after it has succeeded, or after it has failed and a step with `undoes` or the option `undone` has said that its effect is gone.
    */
   readonly idempotencyKey: string;
 }
@@ -48,19 +55,24 @@ export interface StepContext {
 export type StepTask = (context: StepContext) => unknown;
 
 /** @throws KvdError KVD_BAD_REQUEST */
-export function checkStepOptions(options: StepOptions | undefined, mayRetry: boolean): StepOptions {
+export function checkStepOptions(
+  options: StepOptions | undefined,
+  isWorkflow: boolean,
+  isNested: boolean,
+): StepOptions {
   if (options === undefined) return {};
-  const { timeoutMs, cancelable, interruptible, ...retry } = checkOptionNames('step', options, [
+  const { timeoutMs, cancelable, interruptible, undoes, ...retry } = checkOptionNames('step', options, [
     'attempts',
     'backoffMs',
     'maxBackoffMs',
     'timeoutMs',
     'cancelable',
     'interruptible',
+    'undoes',
   ]);
   for (const name of ['attempts', 'backoffMs', 'maxBackoffMs'] as const) {
     if (retry[name] === undefined) continue;
-    if (!mayRetry)
+    if (!isWorkflow || isNested)
       throw badRequest(
         `${name}: only queue.workflow() retries a step, and only one that is not inside another`,
       );
@@ -74,7 +86,18 @@ export function checkStepOptions(options: StepOptions | undefined, mayRetry: boo
     throw badRequest('interruptible: expected true or false');
   if (interruptible && cancelable === false)
     throw badRequest('interruptible: no cancellation reaches a step with cancelable: false');
-  return { ...retry, timeoutMs, cancelable, interruptible };
+  const names: unknown[] = [undoes].flat();
+  if (undoes !== undefined && !names.every((name) => typeof name === 'string'))
+    throw badRequest('undoes: expected the name of a step or a child, or a list of such names');
+  if (undoes !== undefined && isNested)
+    throw badRequest('undoes: a step inside another cannot have this option, so give it to the outer step');
+  return {
+    ...retry,
+    timeoutMs,
+    cancelable,
+    interruptible,
+    undoes: undoes === undefined ? undefined : (names as string[]),
+  };
 }
 
 /** The delay after this attempt has failed, or null if it was the last. */

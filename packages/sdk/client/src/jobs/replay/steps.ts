@@ -2,7 +2,6 @@
  * Durable steps and transactions. A call that the history has is replayed. Any other runs, and its result or its error is
  * stored before the handler receives it.
  */
-import { AsyncResource } from 'node:async_hooks';
 import { createHash } from 'node:crypto';
 import {
   APPLIED_RETRY,
@@ -13,11 +12,13 @@ import {
   KvdError,
   NESTED_STEP_SEPARATOR,
   REPETITIONS_STEP,
+  repetitionsRecord,
   type StepRecord,
   type StoredStep,
   type TxnOperation,
   withCause,
   withJobIdentities,
+  withOuterSteps,
   writeJson,
 } from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
@@ -26,85 +27,18 @@ import { op } from '../../txn.js';
 import { errorsRecord, StepsWithoutEvents, resultRecords } from './steps-without-events.js';
 import { idempotencyKeyOf } from '../idempotency-key.js';
 import { isPermanent } from '../permanent-error.js';
-import {
-  Call,
-  type CallIdentity,
-  canceledError,
-  type Failure,
-  FINISH_STEP,
-  isRefusal,
-  quoted,
-  refusalError,
-  changedHandlerError,
-} from './call.js';
+import { canceledError, FINISH_STEP, isRefusal, quoted, refusalError, changedHandlerError } from './call.js';
 import type { CallContext } from './context.js';
 import { deferred } from './deferred.js';
 import { encodeError } from './error-codec.js';
 import { tooManySteps } from './history-store.js';
 import type { Outcome } from './replay-order.js';
-import {
-  AttemptContext,
-  backoffAfter,
-  StepAttempt,
-  type StepOptions,
-  type StepTask,
-} from './step-options.js';
+import { AttemptContext, backoffAfter, StepAttempt, type StepOptions } from './step-options.js';
+import { StepCall, type StepRequest } from './step-call.js';
 import type { StepScope } from './step-scope.js';
 import { tracedWrite } from './traced-write.js';
 import { ignoreIfUnhandled } from './unhandled.js';
 import type { Write } from './write-queue.js';
-
-export type StepRequest =
-  | { readonly type: 'step'; readonly task: StepTask; readonly options: StepOptions }
-  | { readonly type: 'transaction'; readonly operations: readonly TxnOperation[] };
-
-export class StepCall extends Call {
-  readonly type: StepRequest['type'];
-  /** Its function starts in a later turn, and must see the AsyncLocalStorage values of the call. */
-  readonly asyncContext = new AsyncResource('KvdStep');
-  /** The number of its current or next attempt. */
-  attempt = 1;
-  running: StepAttempt | undefined;
-  /** The name of the wait that has followed its last failed attempt, or empty. */
-  backoff = '';
-  /** Set if its job or its branch was canceled during the call. */
-  cancellation: KvdError | undefined;
-  /** The error of its last attempt, if an earlier run has stored that, but not the outcome. */
-  lastFailure: Failure | undefined;
-  /** What a retry names in order to reopen it. Undefined if that is impossible, or it has no outcome yet. */
-  recordId: string | undefined;
-  /** True if an interrupted attempt of the job may have run it. A cancellation then lets it run again, so that its outcome is known. */
-  mayHaveRun = false;
-  /** True if it has had to wait while the worker looked for earlier events (rule R2). */
-  wasHeldBack = false;
-
-  constructor(
-    identity: CallIdentity,
-    readonly request: StepRequest,
-  ) {
-    super(identity);
-    this.type = request.type;
-  }
-
-  override get isProtected(): boolean {
-    return this.isInScope || (this.request.type === 'step' && this.request.options.cancelable === false);
-  }
-
-  /** A transaction is never interrupted once it has been sent. */
-  get isCancelable(): boolean {
-    return this.type === 'step' && !this.isProtected;
-  }
-
-  /** Rule H19: a cancellation lets any other step that has begun run to its end, because it may already have had its effect. */
-  get isInterruptible(): boolean {
-    return this.request.type === 'step' && this.request.options.interruptible === true;
-  }
-
-  /** The cancellation that has ended its attempts, if any. */
-  get interruption(): KvdError | undefined {
-    return this.isInterruptible ? this.cancellation : undefined;
-  }
-}
 
 interface AttemptIds {
   readonly name: string;
@@ -228,6 +162,8 @@ export class Steps {
 
   /** Finds the call's outcome in the history, or else prepares it to run. */
   match(call: StepCall): void {
+    const { compensations } = this.context;
+    compensations.resolve(call);
     call.isReplayed = this.replay(call) || this.replayReleased(call);
     const { attempt = 0, backoff = '', isLast, error } = this.lastAttempts.get(call.id) ?? {};
     this.lastAttempts.delete(call.id);
@@ -239,10 +175,11 @@ export class Steps {
     call.mayHaveRun = !this.pendingBackoffs.has(backoff) && this.mayHaveRun(call);
     if (call.request.type === 'transaction') this.transact(call, call.request.operations);
     else if (this.pendingBackoffs.has(backoff)) this.backingOff.set(backoff, call);
-    else if (!this.context.flow.delays(call, () => this.due.push(call))) this.due.push(call);
+    else compensations.beginAfter(call.mustWait.bind(call), () => this.due.push(call));
   }
 
   private mayHaveRun({ id, hasNewId }: StepCall): boolean {
+    if (this.context.compensations.undone.has(id)) return false;
     return this.context.options.isWorkflow && (this.cutOff.has(id) || (this.mayFollowLostStep && !hasNewId));
   }
 
@@ -363,6 +300,7 @@ export class Steps {
     };
     const startMs = performance.now();
     let returned: unknown;
+    call.hasBegun = true;
     try {
       returned = await this.runFunction(scope, ids, request, call);
     } catch (error) {
@@ -388,13 +326,17 @@ export class Steps {
     if (scope.attempt !== undefined && options.cancelable !== false)
       (scope.attempt.nested ??= new Set()).add(attempt);
     if (call !== undefined) call.running = attempt;
-    const run = (): Promise<unknown> =>
-      attempt.within(
-        id,
-        options.timeoutMs,
-        scope.runInside(scopeId, attempt, () => task(argument)),
-      );
+    const { compensations } = this.context;
+    const run = (): Promise<unknown> => {
+      const running = scope.runInside(scopeId, attempt, () => task(argument));
+      if (options.timeoutMs !== undefined || call === undefined) compensations.track(id, running);
+      return attempt.within(id, options.timeoutMs, running);
+    };
     try {
+      if (call?.undoes !== undefined) {
+        call.statement = await compensations.statementOf(call);
+        if (this.closeReason !== undefined) throw this.closeReason as Error;
+      }
       const result = currentInstrumentation()?.traceStep(name, number, run) ?? run();
       // An interrupted step runs again after the loss of a worker, and may end only when its signal fires.
       if (call?.interruption !== undefined) attempt.abort(call.interruption);
@@ -407,7 +349,10 @@ export class Steps {
   }
 
   private idempotencyKeyOf(id: string): string {
-    return idempotencyKeyOf(this.context.target, this.context.record, id, this.repetitions.get(id));
+    const [, ...outers] = withOuterSteps(id);
+    const entries = [id, ...outers.map((outer) => outer + NESTED_STEP_SEPARATOR)];
+    const repetitions = entries.reduce((sum, entry) => sum + (this.repetitions.get(entry) ?? 0), 0);
+    return idempotencyKeyOf(this.context.target, this.context.record, id, repetitions);
   }
 
   private identified(id: string, operations: readonly TxnOperation[]): readonly TxnOperation[] {
@@ -423,7 +368,7 @@ export class Steps {
     }
   }
 
-  private eventOf({ type, id, attempt }: StepCall): CallEvent {
+  private eventOf({ type, id, attempt, statement }: StepCall): CallEvent {
     const { store, origin } = this.context;
     const structured = origin.mayBeUnstructured ? undefined : true;
     return {
@@ -432,7 +377,13 @@ export class Steps {
       after: store.seenSequence,
       attempt: attempt > 1 ? attempt : undefined,
       structured,
+      undoes: statement,
     };
+  }
+
+  private failureEventOf(call: StepCall, error: unknown): CallEvent {
+    const isRunning = this.context.compensations.functionsOf(call.id).length > 0 || undefined;
+    return { ...this.eventOf(call), error, isRunning, hadNoEffect: call.hadNoEffect || undefined };
   }
 
   /** A workflow that makes progress has recovered from the loss of its earlier workers. */
@@ -510,7 +461,7 @@ export class Steps {
         const errors = [...scope.errorsOf(call.storedId), thrown];
         const record = {
           ...errorsRecord(call.storedId, errors, false),
-          event: { ...this.eventOf(call), error, lost: call.loss && (true as const) },
+          event: { ...this.failureEventOf(call, error), lost: call.loss && (true as const) },
         };
         return [...this.operationsFor([record]), ...this.backoffWithdrawal(call)];
       },
@@ -544,11 +495,16 @@ export class Steps {
     const error = encodeError(thrown);
     const backoff = delayMs ? backoffName(call) : '';
     const isLast = delayMs === null || undefined;
-    const event = { ...this.eventOf(call), attempt: call.attempt, error, backoff, isLast };
+    const event = (): CallEvent => ({
+      ...this.failureEventOf(call, error),
+      attempt: call.attempt,
+      backoff,
+      isLast,
+    });
     context.writes.add({
       bytes: JSON.stringify(error).length + RECORD_OVERHEAD_BYTES,
       operations: () => [
-        ...this.operationsFor([{ name: `${call.id}#attempt`, result: 'null', event }]),
+        ...this.operationsFor([{ name: `${call.id}#attempt`, result: 'null', event: event() }]),
         ...(delayMs ? [op.wait({ ...context.target, name: backoff }, { timeoutMs: delayMs })] : []),
       ],
       onCommitted: () => {
@@ -582,7 +538,11 @@ export class Steps {
         const ids = { name, id, scopeId: storedId, attempt: context.attempt };
         result = this.resultJson(
           id,
-          request.type === 'step' ? await this.runFunction(scope, ids, request) : null,
+          request.type === 'step'
+            ? await this.runFunction(scope, ids, request).catch((error: unknown) =>
+                this.onNestedFailure(id, error),
+              )
+            : null,
         );
         if (result === undefined) throw this.closeReason;
         await this.storeNested(id, resultRecords(storedId, result, scope.errorsOf(storedId)), request);
@@ -592,6 +552,20 @@ export class Steps {
       scope.recordError(name, storedId, error);
       throw error;
     }
+  }
+
+  /** Rule J21. A nested step has no record of its error, but its effect may stand. */
+  private onNestedFailure(id: string, error: unknown): never {
+    const { compensations, store, writes } = this.context;
+    if (this.closeReason === undefined && !compensations.standing.has(id) && !store.isFull)
+      writes.add({
+        bytes: [...compensations.standing.add(id)].join().length + RECORD_OVERHEAD_BYTES,
+        operations: () => store.operationsFor([repetitionsRecord(compensations.standing)]),
+        onCommitted: () => undefined,
+        onFailed: (refusal) => this.context.failAttempt(refusal),
+      });
+    this.context.schedule();
+    throw error;
   }
 
   private storeNested(id: string, records: readonly StepRecord[], request: StepRequest): Promise<void> {

@@ -7,6 +7,7 @@
  */
 import {
   type CachedHandler,
+  COMPENSATION_RECORD,
   type KvdError,
   PATCH_STEP_PREFIX,
   type StoredHistory,
@@ -24,8 +25,8 @@ import type { Progress } from './progress.js';
 import type { Rechecks } from './rechecks.js';
 import type { ReplayCheck } from './replay-check.js';
 import type { Outcome } from './replay-order.js';
-import type { SkippedCalls } from './skipped-calls.js';
-import { StepCall, type Steps } from './steps.js';
+import { StepCall } from './step-call.js';
+import type { Steps } from './steps.js';
 import { TurnLoop } from './turn-loop.js';
 import { TurnTimer } from './turn-timer.js';
 import { WaitCall } from './wait-call.js';
@@ -39,7 +40,6 @@ export interface TurnContext extends CallContext {
   readonly waits: Waits;
   readonly calls: CallLog;
   readonly ids: CallIds;
-  readonly skippedCalls: SkippedCalls;
   readonly patches: Patches;
   readonly progress: Progress;
   readonly check: ReplayCheck;
@@ -81,8 +81,8 @@ export class Turns {
     private readonly context: TurnContext,
     readonly host: ExecutionHost,
   ) {
-    const { steps, waits, skippedCalls, patches, check } = context;
-    this.feed = new HistoryFeed(context, steps, waits, skippedCalls, patches, check);
+    const { steps, waits, patches, check } = context;
+    this.feed = new HistoryFeed(context, steps, waits, patches, check);
   }
 
   schedule(): void {
@@ -322,7 +322,7 @@ export class Turns {
   }
 
   private awaitMissingCall(outcome: Outcome, instead: string): void {
-    // Rule H20: an earlier release did not delay a compensation, so its history may have that first.
+    // Releases up to 0.10.0 did not delay a compensation, so their histories may have that first.
     if (this.context.flow.beginDelayed()) return;
     if (!this.waitsForCall(outcome))
       this.context.postpone(this.context.check.missingCallError(outcome, instead));
@@ -341,8 +341,11 @@ export class Turns {
 
   /** The handler has received all that it can. Starts its new steps, writes, and ends or suspends the job. */
   private advance(dispatch: Dispatch): void {
-    const { steps, order, writes, flow, progress } = this.context;
+    const { steps, order, writes, flow, progress, ids, compensations } = this.context;
     const { handlerEnd } = this;
+    // Rule J22: the replicas refuse to delete a job that has this record.
+    if (compensations.unfinished.size > 0) ids.setFlag(COMPENSATION_RECORD);
+    else ids.clearFlag(COMPENSATION_RECORD);
     if (this.looksForEarlierEvents(dispatch)) return;
     const isHandingOver =
       steps.startable.length > 0 &&

@@ -42,6 +42,12 @@ import { retryAll, retryJob } from '../routes/queues/retry-routes.js';
 
 const NO_SUCH_JOB = { 404: 'The job does not exist.' };
 
+const FORCE = {
+  force: boolean(
+    'Also if a compensation is due, which then never runs. Without this, such a job is refused.',
+  ),
+};
+
 const IN_SEVERAL_TRANSACTIONS =
   'This takes several transactions. A repetition with the same `Idempotency-Key` finishes an interrupted ' +
   'request, and leaves newer jobs alone. The count in the response then omits the jobs that other attempts handled.';
@@ -166,7 +172,11 @@ export const QUEUE_ROUTES: Routes = {
     tag: 'queues',
     summary: 'Cancel a job, or delete one that has ended',
     pathParameters: JOB_IN_PATH,
-    query: { if_state: { ...JOB_STATE, description: 'Only if the job is in this state.' }, ...IF_SAME_JOB },
+    query: {
+      if_state: { ...JOB_STATE, description: 'Only if the job is in this state.' },
+      ...FORCE,
+      ...IF_SAME_JOB,
+    },
     headers: WRITE_HEADERS,
     responses: { 200: json('The job is removed.', ID_RESULT) },
     errors: { 404: 'The job does not exist, or is not in the state `if_state`.', ...JOB_HAS_CHANGED },
@@ -180,13 +190,21 @@ export const QUEUE_ROUTES: Routes = {
     description:
       'This reopens the failed steps and children that no other step has followed. When the worker repeats its ' +
       '`call`, a child that has failed is retried too. A canceled job stays canceled, and runs only to compensate. ' +
-      'A retry that cannot change anything is refused, and the message names the job and the parameter that would.',
+      'A retry that cannot change anything is refused, and the message shows the commands that would.',
     pathParameters: JOB_IN_PATH,
     query: {
       from: string(
         'Forget the event with this name, and all later ones. Required if a handler of `queue.workflow()` has ' +
           'compensated. The cluster cannot tell whether an HTTP worker has compensated, so without `from` that worker ' +
           'replays the failure.',
+      ),
+      undone: arrayOf(
+        string(),
+        'A call that `from` repeats, and whose effect is gone. A step gets a new idempotency key, and a child is replaced. Repeat the parameter for each call.',
+      ),
+      standing: arrayOf(
+        string(),
+        'A call that `from` repeats, and whose effect stands or never happened. It keeps its keys. Every failed call that no step has undone must be here, or in `undone`.',
       ),
       revoke: string(
         '`kvd:cancel`, if `from` precedes a request to cancel. The job then forgets that request, and runs again.',
@@ -221,7 +239,7 @@ export const QUEUE_ROUTES: Routes = {
     summary: 'Remove all jobs of a queue, or those in one state',
     description: `Unfinished jobs are canceled. Jobs that are added during the request stay. ${IN_SEVERAL_TRANSACTIONS}`,
     pathParameters: QUEUE_IN_PATH,
-    query: { state: { ...JOB_STATE, description: 'Only jobs in this state.' } },
+    query: { state: { ...JOB_STATE, description: 'Only jobs in this state.' }, ...FORCE },
     headers: WRITE_HEADERS,
     responses: {
       200: json(

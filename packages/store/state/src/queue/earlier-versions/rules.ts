@@ -5,9 +5,12 @@
 import { supports } from '@kvd/store-protocol';
 import { CURRENT_RULES, type QueueRules } from '../queue-rules.js';
 
+/** Release 0.11.0 lacks the capability `due-compensations`. */
+const RULES_OF_0_11: QueueRules = { ...CURRENT_RULES, keepsDueCompensations: false };
+
 /** Release 0.10.0 lacks the capabilities of cluster version 13. */
 const RULES_OF_0_10: QueueRules = {
-  ...CURRENT_RULES,
+  ...RULES_OF_0_11,
   retainsCanceledJobs: false,
   marksEarlierRuns: false,
   derivesChildIdentity: false,
@@ -80,7 +83,8 @@ const RULES_OF_0_4: QueueRules = {
 };
 
 export function queueRulesAt(clusterVersion: number): QueueRules {
-  if (supports(clusterVersion, 'clean-cancellation')) return CURRENT_RULES;
+  if (supports(clusterVersion, 'due-compensations')) return CURRENT_RULES;
+  if (supports(clusterVersion, 'clean-cancellation')) return RULES_OF_0_11;
   if (supports(clusterVersion, 'extended-id-retention')) return RULES_OF_0_10;
   if (supports(clusterVersion, 'tracked-cancellation')) return RULES_OF_0_9;
   if (supports(clusterVersion, 'final-cancellation')) return RULES_OF_0_8;

@@ -17,6 +17,7 @@ import {
   read,
   parsedOr,
   secondsAsMs,
+  repeatable,
   text,
   parseInteger,
 } from '../option-kinds.js';
@@ -50,6 +51,8 @@ const rate = parsedOr('JOBS/SECONDS, such as 10/1, or none', undefined, (input) 
 const total = read('the maximum number of running jobs, or none [unchanged]', (input, option) =>
   input === 'none' ? null : parseInteger(option, input, 1, NUMBER_MAX),
 );
+
+const force = flag('also if a compensation is due, which then never runs');
 
 export const QUEUE_COMMANDS: CommandRows = {
   'queue add <name> <data>': command({
@@ -99,7 +102,7 @@ export const QUEUE_COMMANDS: CommandRows = {
       "The file KVD_JOB_WAITS holds a JSON object with the job's waits by name, each with its outcome and" +
       ' value. A name that is used again gets a number, as in signed#2. Each resumption counts toward ' +
       '--limit. A job that is asked to cancel fails instead of beginning another wait or round. To run a ' +
-      'child again, retry the job with --from set to the name of the call.',
+      'child again, retry the job with --from, and --standing or --undone, set to the name of the call.',
     run: (context, { ttl = 10, concurrency = 1, limit = Number.POSITIVE_INFINITY, ...args }) =>
       lazy(queue, 'queueWork')(context, { ...args, concurrency, limit, ttlMs: ttl * 1_000 }),
   }),
@@ -150,6 +153,12 @@ export const QUEUE_COMMANDS: CommandRows = {
       id: optionalText('the id of the job'),
       all: flag('retry all failed jobs except child jobs, and repeat failed compensations'),
       from: optionalText('forget this event of the history, and all later ones'),
+      undone: repeatable(
+        'a call that --from repeats, and whose effect is gone. It gets new idempotency keys',
+      ),
+      standing: repeatable(
+        'a call that --from repeats, and whose effect stands or never happened. It keeps its keys',
+      ),
       revoke: optionalText(
         'kvd:cancel, if --from precedes a request to cancel. The job then forgets that request',
       ),
@@ -158,13 +167,13 @@ export const QUEUE_COMMANDS: CommandRows = {
       ),
     },
     epilogue:
-      'A workflow that has run steps after its failure requires --from, or --force if those have undone nothing. With --all, such jobs stay failed, and the exit code is 1. Without --from, a canceled job only repeats its failed compensations.',
+      'A workflow that has run steps after its failure requires --from, or --force if those have undone nothing. --from requires --undone or --standing for each failed call that no step has undone. A refusal shows the commands to choose from. With --all, such jobs stay failed, and the exit code is 1. Without --from, a canceled job only repeats its failed compensations.',
     run: lazy(queue, 'queueRetry'),
   }),
   'queue drop <name> <id>': command({
     summary: 'delete a failed or finished job',
     globalOptions: WRITE_OPTIONS,
-    options: { name, id },
+    options: { name, id, force },
     run: lazy(queue, 'queueDrop'),
   }),
   'queue clear <name>': command({
@@ -176,6 +185,7 @@ export const QUEUE_COMMANDS: CommandRows = {
         requiresArg: true,
       }),
       all: flag('remove the jobs in all states'),
+      force,
     },
     epilogue: 'Unfinished jobs are canceled. Jobs that are added meanwhile stay.',
     run: lazy(queue, 'queueClear'),
@@ -183,7 +193,7 @@ export const QUEUE_COMMANDS: CommandRows = {
   'queue cancel <name> <id>': command({
     summary: 'cancel a job, even a running one',
     globalOptions: WRITE_OPTIONS,
-    options: { name, id },
+    options: { name, id, force },
     run: lazy(queue, 'queueCancel'),
   }),
   'queue request-cancel <name> <id>': command({

@@ -5,15 +5,21 @@ import { EffectTrial, type Intervention } from './effect-trial.js';
 import {
   added,
   all,
+  audit,
+  bug,
+  caught,
   cause,
   child,
   compensated,
+  deadline,
   type Handler,
+  onFailure,
   patched,
   pause,
   plainChild,
   promiseAll,
   sequence,
+  undo,
   unprotected,
 } from './handlers.js';
 
@@ -24,6 +30,8 @@ export interface EffectScope {
   readonly bounds: Bounds;
   /** Those of the job. Default: 5. */
   readonly attempts?: number;
+  /** False if the compensations leave out `undoes`. Default: true. */
+  readonly declares?: boolean;
 }
 
 function scope(
@@ -43,6 +51,22 @@ const SAGA = compensated(['kit'], sequence(KIT, pause));
 const SAGA_WITH_RESULT = sequence(KIT, compensated(['kit'], pause));
 const both = (body: Handler): Handler => compensated(['kit', 'fee'], sequence(body, pause));
 
+const SINGLE_REFUND = undo('fee', { attempts: 1 });
+const PAID_BY_CHILD = onFailure(undo('fee', { cause: 'payment' }), child('payment', FEE, { effect: 'fee' }));
+
+/** Each of these runs with and without `undoes`. */
+const REPAIRS: readonly EffectScope[] = [
+  scope('a compensation that fails too', onFailure(SINGLE_REFUND, FEE), ['restart'], { failure: 2 }),
+  scope('an unrelated step after a failure', onFailure(audit, FEE), ['follow', 'restart'], { failure: 1 }),
+  scope('a child that its parent undoes', PAID_BY_CHILD, ['follow'], { failure: 1 }),
+  scope('a step that another branch undoes', all(FEE, compensated(['fee'], pause)), ['follow'], {
+    failure: 1,
+  }),
+  scope('a nested step', compensated(['fee'], cause('fee', { isNested: true })), ['follow'], { failure: 1 }),
+  scope('a missed deadline', compensated(['fee'], sequence(FEE, deadline)), ['follow'], {}),
+  scope('a corrected bug', compensated(['fee'], sequence(FEE, bug, KIT)), ['correct'], {}),
+];
+
 export const EFFECT_SCOPES: readonly EffectScope[] = [
   scope('a canceled step', SAGA_WITH_RESULT, ['cancel'], {}),
   scope('lost responses', SAGA_WITH_RESULT, ['cancel'], { failure: 2 }),
@@ -61,7 +85,7 @@ export const EFFECT_SCOPES: readonly EffectScope[] = [
   }),
   scope('a repair', both(sequence(KIT, FEE)), ['repair'], { intervention: 2, failure: 1 }),
   scope('a restart after a compensation', both(sequence(KIT, FEE)), ['restart'], { failure: 1 }),
-  scope('a restart after a failed compensation', SAGA, ['restart'], { intervention: 2, failure: 2 }),
+  scope('a restart after a failed compensation', SAGA, ['restart'], { failure: 2 }),
   scope('a restart without a compensation', FEE, ['restart'], { failure: 1 }),
   scope('a restart of branches', both(all(KIT, FEE)), ['restart'], { failure: 1 }),
   scope('a restart after a cancellation', SAGA, ['cancel', 'restart'], { intervention: 2, failure: 1 }),
@@ -80,8 +104,34 @@ export const EFFECT_SCOPES: readonly EffectScope[] = [
     }),
     attempts: 1,
   },
+  ...REPAIRS,
+  ...REPAIRS.map((each) => ({ ...each, name: `${each.name}, without undoes`, declares: false })),
+  ...[
+    scope(
+      'a canceled step before an unrelated one',
+      sequence(onFailure(audit, FEE), compensated(['fee'], pause)),
+      ['cancel'],
+      {
+        failure: 1,
+      },
+    ),
+    scope(
+      'a caught compensation',
+      sequence(FEE, onFailure(sequence(caught(SINGLE_REFUND), audit), pause)),
+      ['cancel'],
+      { failure: 1 },
+    ),
+    scope('a patch after a failure', patched('kit'), ['correct and restart'], { failure: 1 }),
+    scope('a deletion', SAGA, ['cancel', 'delete'], { intervention: 2 }),
+  ].map((each) => ({ ...each, declares: false })),
+  scope(
+    'a step that outlasts its timeout',
+    compensated(['fee'], cause('fee', { isSlow: true })),
+    ['cancel'],
+    { order: 1 },
+  ),
   scope('a patch', sequence(pause, patched('kit'), FEE), ['deploy'], { failure: 1 }),
-  scope('a restore', sequence(FEE, child('depot', child('courier', KIT), 'kit-1')), ['restore'], {
+  scope('a restore', sequence(FEE, child('depot', child('courier', KIT), { id: 'kit-1' })), ['restore'], {
     intervention: 2,
   }),
   scope('a restore before a transaction', sequence(FEE, added('depot', KIT), pause), ['restore'], {
@@ -92,13 +142,13 @@ export const EFFECT_SCOPES: readonly EffectScope[] = [
 /** `more` adds to each bound. */
 export function searchEffects(
   deployment: Deployment,
-  { name, handler, interventions, bounds, attempts = 5 }: EffectScope,
+  { name, handler, interventions, bounds, attempts = 5, declares = true }: EffectScope,
   more: Partial<Bounds> = {},
 ): Search {
   const sum = (kind: keyof Bounds): number => bounds[kind] + (more[kind] ?? 0);
   return searchSchedules(
     name,
     { intervention: sum('intervention'), failure: sum('failure'), order: sum('order'), total: sum('total') },
-    (choose) => new EffectTrial(deployment, interventions).run(handler, attempts, choose),
+    (choose) => new EffectTrial(deployment, interventions, declares).run(handler, attempts, choose),
   );
 }

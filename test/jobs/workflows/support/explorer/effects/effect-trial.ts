@@ -4,10 +4,11 @@
  * The promise: when a job has ended, every effect that it has caused belongs to a completed job, or has been compensated, or the job is
  * shown as needing a person. No effect happens twice, no compensation overtakes its step, and no cancellation is lost.
  * No job completes while one of its effects is undone, whether it has kept the step's result or has repeated the step under its old key.
+ * The operator does only what the refusals say, and a retry that is accepted makes a request.
  */
-import { setTimeout as sleep } from 'node:timers/promises';
-import type { JobHistoryEvent, JobView, Queue } from '@kvd/client';
+import type { JobHistoryEvent, JobView, Queue, RetryOptions } from '@kvd/client';
 import { type KvdError, op } from '@kvd/store-protocol';
+import { adviceIn, UNKNOWN_STEP } from '../advice.js';
 import type { Deployment } from '../deployment.js';
 import { type JobData, Jobs, type ObservedJob, QUEUES } from '../jobs.js';
 import type { Violation } from '../oracle.js';
@@ -17,23 +18,30 @@ import type { Handler, World } from './handlers.js';
 import { type Ending, OutsideSystem, type Request } from './outside-system.js';
 
 export type Intervention =
-  'cancel' | 'crash' | 'deploy' | 'repair' | 'restart' | 'restore' | 'retry' | 'revive';
+  | 'cancel'
+  | 'correct'
+  | 'correct and restart'
+  | 'crash'
+  | 'delete'
+  | 'deploy'
+  | 'follow'
+  | 'repair'
+  | 'restart'
+  | 'restore'
+  | 'retry'
+  | 'revive';
 
 const FAILURES: readonly Ending[] = ['loses its response', 'fails for good', 'is refused'];
 const JOB_KEY = /^kvd\/queue\/\w+\/(?!worker|started|offline|completed)\w+\//;
 const EVENTS_MAX = 300;
+const REFUSALS_MAX = 5;
 
 export class EffectTrial {
   private violation: Violation | undefined;
   private readonly trace: string[] = [];
   private readonly jobs = new Jobs(() => this.deployment.cluster.wallMs);
   private readonly outside = new OutsideSystem();
-  private readonly world: World = {
-    outside: this.outside,
-    version: 'old',
-    children: new Map(),
-    owners: new Map(),
-  };
+  private readonly world: World;
   /** The current keys of the jobs, and a copy of them. */
   private readonly keys = new Map<string, string>();
   private backup: ReadonlyMap<string, string> | undefined;
@@ -42,11 +50,17 @@ export class EffectTrial {
   private isWithdrawalOver = false;
   /** True once a request or a worker has failed. */
   private hasFault = false;
+  /** True from a retry that the operator has been led to, until the next request. */
+  private isRetryInVain = false;
 
   constructor(
     private readonly deployment: Deployment,
     private readonly interventions: readonly Intervention[],
-  ) {}
+    declares: boolean,
+  ) {
+    const maps = { children: new Map(), owners: new Map(), effectsOf: new Map() };
+    this.world = { outside: this.outside, version: 'old', declares, ...maps };
+  }
 
   private get root(): ObservedJob {
     return this.jobs.at(ROOT) as ObservedJob;
@@ -83,6 +97,7 @@ export class EffectTrial {
 
   private onRequest({ action, effect }: Request): void {
     this.trace.push(`  ${action} ${effect} begins`);
+    this.isRetryInVain = false;
     if (action === 'do' && this.isWithdrawalOver) this.report(`${effect} begins after the withdrawal`);
     const isUnderWay = [...this.outside.pending].some((each) => each.effect === effect);
     if (action === 'undo' && isUnderWay) this.report(`the compensation of ${effect} overtakes its step`);
@@ -107,8 +122,6 @@ export class EffectTrial {
       cluster.wallMs += 1;
       await run();
       await cluster.settle();
-      // A suspect of a crash waits for its previous run, which a timer of one ms ends. This later timer fires after that one.
-      if (this.hasFault && label.startsWith('dispatch')) await sleep(1).then(() => cluster.settle());
     }
     this.report('the job does not end');
   }
@@ -162,6 +175,18 @@ export class EffectTrial {
           'requestCancel()',
           () => this.withdraw(),
         );
+      case 'delete':
+        return offer(this.isWithdrawn && root.state !== 'deleted', 'cancel()', () =>
+          cluster.until(queue.cancel(ROOT).catch(unlessRefusal)),
+        );
+      case 'follow':
+        return offer(root.state === 'failed', 'retry(), and what the refusals say', () => this.follow({}));
+      case 'correct':
+      case 'correct and restart':
+        return offer(root.state === 'failed', `the new version is deployed, to ${intervention}`, async () => {
+          world.version = 'new';
+          await this.follow(intervention === 'correct' ? {} : { from: await this.firstCall() });
+        });
       case 'crash':
         return offer(isRunning, 'the workers die', () => this.loseWorkers());
       case 'deploy':
@@ -183,20 +208,14 @@ export class EffectTrial {
         );
       case 'revive':
         return offer(root.state === 'failed' && this.isWithdrawn, "retry() from 'kvd:cancel'", () =>
-          cluster.until(this.restart('kvd:cancel', true).catch(unlessRefusal)),
+          this.follow({ from: 'kvd:cancel' }),
         );
-      case 'restart': {
-        // The guide has the operator finish a failed compensation before going back.
-        if (root.state !== 'failed') return [];
-        const events = await cluster.until(queue.history(ROOT));
-        const unfinished = events.find(({ name, outcome }) => name.startsWith('undo') && outcome !== 'done');
-        const first = events.find(({ type }) => type === 'step');
-        const isSkipped = first === undefined || events.indexOf(first) > events.findIndex(isRequest);
-        const from = unfinished?.name ?? (this.isWithdrawn && isSkipped ? 'kvd:cancel' : first?.name);
-        return offer(from !== undefined, `retry() from '${from}', revoking any cancellation ahead`, () =>
-          cluster.until(this.restart(from as string, unfinished === undefined).catch(unlessRefusal)),
+      case 'restart':
+        return offer(
+          root.state === 'failed',
+          'retry() from the first call, revoking any cancellation',
+          async () => this.follow({ from: await this.firstCall(), revoke: 'kvd:cancel' }),
         );
-      }
       case 'repair': {
         if (root.state !== 'failed') return [];
         if (!this.isWithdrawn) return offer(true, 'requestCancel()', () => this.withdraw());
@@ -213,11 +232,61 @@ export class EffectTrial {
     this.isWithdrawn = await this.deployment.cluster.until(this.queue.requestCancel(ROOT));
   }
 
-  private async restart(from: string, revokes: boolean): Promise<void> {
-    await this.queue.retry(ROOT, { from, ...(revokes && { revoke: 'kvd:cancel' }) });
-    if (!revokes) return;
-    this.isWithdrawn = false;
-    this.isWithdrawalOver = false;
+  /** The earliest step or child, among those whose effects match. */
+  private async firstCall(matches?: (effect: string) => boolean): Promise<string> {
+    const events = await this.deployment.cluster.until(this.queue.history(ROOT));
+    const isFirst = ({ name }: JobHistoryEvent): boolean => {
+      const effect = this.world.effectsOf.get(name);
+      return effect !== undefined && (matches?.(effect) ?? true);
+    };
+    return (events.find(isFirst) ?? events[0])?.name ?? 'kvd:cancel';
+  }
+
+  private async follow(first: RetryOptions): Promise<void> {
+    const { cluster, operator } = this.deployment;
+    let next = { queue: 'parents', id: ROOT, options: first };
+    for (let count = 0; count < REFUSALS_MAX; count += 1) {
+      const { queue, id, options } = next;
+      const retry = operator.queue(queue).retry(id, options);
+      const refusal = await cluster.until(retry.then(() => '', unlessRefusal));
+      this.trace.push(`  retry(${id}, ${JSON.stringify(options)}) ${refusal}`);
+      if (refusal === '') {
+        this.isRetryInVain = true;
+        if (id === ROOT && !this.root.hasRequest) this.isWithdrawn = this.isWithdrawalOver = false;
+        return;
+      }
+      const commands = adviceIn(refusal);
+      if (commands[0] === undefined) return this.report(`a refusal shows no command: ${refusal}`);
+      next = {
+        ...commands[0],
+        options: await this.choose(
+          commands.map((each) => each.options),
+          options,
+        ),
+      };
+    }
+    this.report('the refusals lead nowhere');
+  }
+
+  /** Answers the questions of a refusal by a look at the outside system: whether anything was undone, and which effects are gone. */
+  private async choose(
+    [first = {}, second]: readonly RetryOptions[],
+    refused: RetryOptions,
+  ): Promise<RetryOptions> {
+    const { undone } = this.outside;
+    if (second?.force && undone.size === 0) return second;
+    if (first.from === UNKNOWN_STEP)
+      return { ...first, from: await this.firstCall((effect) => undone.has(effect)) };
+    const asked = (first.undone ?? []).filter((name) => !refused.undone?.includes(name));
+    // A compensation has no entry. It is to happen again if its effect does.
+    const isGone = (name: string): boolean =>
+      undone.has(this.world.effectsOf.get(name) ?? name.replace('undo ', ''));
+    const standing = asked.filter((name) => !isGone(name));
+    return {
+      ...first,
+      undone: first.undone?.filter((name) => !standing.includes(name)),
+      standing: [...(first.standing ?? []), ...standing],
+    };
   }
 
   private async loseWorkers(): Promise<void> {
@@ -242,8 +311,13 @@ export class EffectTrial {
   /** Called whenever nothing is left to happen. */
   private async judge(): Promise<void> {
     const root = await this.viewOf(this.root);
-    if (root?.state !== 'done' && root?.state !== 'failed')
-      return this.report(`the job stays ${root?.state}`);
+    if (root === undefined) {
+      for (const effect of this.outside.effects.keys()) this.report(`the deletion has left ${effect}`);
+      return;
+    }
+    if (root.state !== 'done' && root.state !== 'failed') return this.report(`the job stays ${root.state}`);
+    if (this.isRetryInVain && root.state === 'failed')
+      this.report('a retry was accepted, and has changed nothing');
     this.isWithdrawalOver = this.isWithdrawn;
     if (this.isWithdrawn && !root.cancelRequested) this.report('the job does not show its cancellation');
     if (root.state === 'done')
@@ -255,13 +329,15 @@ export class EffectTrial {
       if (root.state !== 'done' && !needsPerson(root) && !needsPerson(owner))
         this.report(`${effect} is not undone, and no job is shown as needing a person`);
     }
-    if (!this.hasFault && this.outside.effects.size === 0 && needsPerson(root))
+    if (
+      this.isWithdrawn &&
+      !this.hasFault &&
+      !this.world.hasTimeout &&
+      this.outside.effects.size === 0 &&
+      needsPerson(root)
+    )
       this.report('a clean cancellation is shown as a failure');
   }
-}
-
-function isRequest({ type }: JobHistoryEvent): boolean {
-  return type === 'cancel';
 }
 
 function needsPerson(job: JobView | undefined): boolean {
@@ -272,6 +348,8 @@ function endingOf({ action, effect, end }: Request, ending: Ending): Choice {
   return { label: `${action} ${effect} ${ending}`, run: () => end(ending) };
 }
 
-function unlessRefusal(error: unknown): void {
+/** Returns the message of the refusal. */
+function unlessRefusal(error: unknown): string {
   if ((error as KvdError).code !== 'KVD_BAD_REQUEST') throw error;
+  return (error as KvdError).message;
 }

@@ -20,7 +20,7 @@ export class OutsideSystem {
   private readonly keys = new Set<string>();
 
   /** A request whose signal fires has already arrived, so only its response is lost. Undoing what has not happened is no error. */
-  send(action: Request['action'], effect: string, key: string, signal: AbortSignal): Promise<Ending> {
+  send(action: Request['action'], effect: string, key: string, signal?: AbortSignal): Promise<Ending> {
     const { promise, resolve } = Promise.withResolvers<Ending>();
     const end = (ending: Ending): void => {
       if (!this.pending.delete(request)) return;
@@ -30,7 +30,7 @@ export class OutsideSystem {
     const request = { action, effect, end };
     this.onRequest(request);
     this.pending.add(request);
-    signal.addEventListener('abort', () => end('loses its response'));
+    signal?.addEventListener('abort', () => end('loses its response'));
     return promise;
   }
 

@@ -9,12 +9,11 @@
  * Why a replay agrees: a scope is canceled in reaction to an outcome, and each step or child that had begun gets an outcome of its own.
  */
 import { type KvdError, withCause } from '@kvd/store-protocol';
-import { type BranchLoss, type Call, CANCELED_CALLS_MAX, canceledError } from '../call.js';
-import { StepCall } from '../steps.js';
+import { type BranchLoss, type Call, CANCELED_CALLS_MAX, canceledError, NAME_SHOWN_MAX } from '../call.js';
+import { StepCall } from '../step-call.js';
 import type { TurnContext } from '../turns.js';
 import { ignoreIfUnhandled } from '../unhandled.js';
 import { WaitCall } from '../wait-call.js';
-import type { CancellationAudit } from './cancellation-audit.js';
 import { describeCall, type Scope, scopeOf } from './scope.js';
 
 interface Cancellation {
@@ -29,6 +28,8 @@ interface Cancellation {
 }
 
 export class Cancellations {
+  /** The names of the calls that may be compensations, and that the request to cancel has kept from running. */
+  readonly skipped = new Set<string>();
   private readonly byScope = new WeakMap<Scope, Cancellation>();
   /** The canceled calls that have not settled. */
   private readonly byCall = new Map<Call, Cancellation>();
@@ -37,10 +38,10 @@ export class Cancellations {
   /** The cancellations whose held calls reject in the next turn. */
   private readonly due = new Set<Cancellation>();
 
-  constructor(
-    private readonly context: TurnContext,
-    private readonly audit: CancellationAudit,
-  ) {}
+  /** The scopes in which a call has rejected because of the request to cancel. */
+  private readonly informed = new WeakSet<Scope>();
+
+  constructor(private readonly context: TurnContext) {}
 
   get hasWork(): boolean {
     return this.uninterrupted.length > 0 || this.due.size > 0;
@@ -93,6 +94,11 @@ export class Cancellations {
     for (const call of calls) steps.interrupted.set(call, (this.byCall.get(call) as Cancellation).error);
   }
 
+  /** A scope inherits what the one that opens it knows. */
+  onOpened(scope: Scope): void {
+    if (this.informed.has(scope.parent as Scope)) this.informed.add(scope);
+  }
+
   /** Returns true if this new call does not begin, because its scope is canceled. */
   holds(call: Call): boolean {
     const cancellation = call.isProtected ? undefined : this.of(scopeOf(call));
@@ -100,6 +106,10 @@ export class Cancellations {
     call.loss = cancellation.loss;
     this.byCall.set(call, cancellation);
     if (call instanceof StepCall) this.context.steps.outstanding.delete(call);
+    // Rule J21: the handler wanted this call although it had the error, or to undo something.
+    const isInformed = this.informed.has(scopeOf(call));
+    if (call.isEffect && cancellation.loss === undefined && (call.isCompensation || isInformed))
+      this.skipped.add(call.name.slice(0, NAME_SHOWN_MAX));
     this.hold(call);
     cancellation.newCalls += 1;
     if (cancellation.newCalls > CANCELED_CALLS_MAX)
@@ -168,17 +178,17 @@ export class Cancellations {
     const cancellation = this.byCall.get(call);
     if (cancellation === undefined) return;
     this.byCall.delete(call);
+    if (call.failure !== undefined && cancellation.loss === undefined)
+      for (const scope of scopeOf(call).path) this.informed.add(scope);
     if (call instanceof StepCall && cancellation.steps.delete(call)) this.checkDue(cancellation);
   }
 
   rejectDue(): void {
     const { context } = this;
-    for (const { held, error, loss } of this.due)
+    for (const { held, error } of this.due)
       for (const call of held.splice(0)) {
         // A child may have failed in its compensation, so what it has thrown is the cause.
         const ofChild = call.type === 'child' ? (call.failure?.error as KvdError | undefined) : undefined;
-        if (loss === undefined && ofChild === undefined && this.audit.isReaction(call))
-          context.skippedCalls.add(call);
         call.failure = {
           error:
             ofChild === undefined

@@ -28,7 +28,7 @@ export class ScopeEnds {
   private readonly candidates = new Set<Scope>();
   private readonly finishes: PendingFinish[] = [];
 
-  /** `hasDelayedCleanups`: some have not begun, and so have no calls yet (rule H20). */
+  /** `hasDelayedCleanups`: some have not begun, and so have no calls yet (compensations.ts). */
   constructor(
     private readonly root: Scope,
     private readonly hasDelayedCleanups: () => boolean,

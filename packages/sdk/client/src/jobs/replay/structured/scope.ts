@@ -49,7 +49,7 @@ export class Scope implements JobScope {
   }
 
   /**
-   * Rule R4: another identity for a call inside `job.nonCancelable()`, which does not depend on the compensations that have preceded it. It
+   * Rule H13: another identity for a call inside `job.nonCancelable()`, which does not depend on the compensations that have preceded it. It
    * consists of the enclosing branch or handler, the name, and the number among that scope's protected calls with this name.
    */
   aliasOf(call: Call): string | undefined {
@@ -60,6 +60,11 @@ export class Scope implements JobScope {
 
   get isNonCancelable(): boolean {
     return this.fork?.type === 'nonCancelable';
+  }
+
+  /** Rule H9: a protected function or step waits for these, or it could overtake what it undoes. */
+  get hasPendingEffect(): boolean {
+    return this.calls.values().some((call) => call.isEffect && !call.mayCompensate);
   }
 
   canLoseTo(other: Scope): boolean {

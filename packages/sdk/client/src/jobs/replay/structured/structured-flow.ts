@@ -3,7 +3,7 @@
  * inferred (docs/internals/WORKFLOWS.md, "Scopes"). This file runs the scopes, and connects their rules to the engine.
  */
 import { AsyncResource } from 'node:async_hooks';
-import { COMPENSATION_RECORD, errorMessage, type KvdError, type RetryEvent } from '@kvd/store-protocol';
+import { errorMessage, type KvdError } from '@kvd/store-protocol';
 import { badRequest } from '../../../checks.js';
 import {
   type BranchLoss,
@@ -13,7 +13,6 @@ import {
   type Failure,
   FINISH_STEP,
   type JobScope,
-  NAME_SHOWN_MAX,
   type ScopeTask,
 } from '../call.js';
 import { compensationFlagOf, kindOf } from '../call-ids.js';
@@ -21,12 +20,11 @@ import { cancelChildren } from '../cancel-children.js';
 import type { CancelRequest, ControlFlow } from '../context.js';
 import { deferred } from '../deferred.js';
 import { withCauses } from '../error-causes.js';
+import { StepCall } from '../step-call.js';
 import type { TurnContext, Turns } from '../turns.js';
 import { ignoreIfUnhandled, isCancellation } from '../unhandled.js';
 import { BranchGroup, type BranchRunner, type GroupFork, type Settlement } from './branch-group.js';
-import { CancellationAudit } from './cancellation-audit.js';
 import { Cancellations } from './cancellations.js';
-import { DelayedCleanups } from './delayed-cleanups.js';
 import { describeCall, type Fork, Scope, scopeOf } from './scope.js';
 import { ScopeEnds } from './scope-ends.js';
 
@@ -42,12 +40,8 @@ interface End {
 export class StructuredFlow implements ControlFlow, BranchRunner {
   readonly cancelRequest: CancelRequest = { error: undefined, raisedAt: Number.POSITIVE_INFINITY };
   private readonly root = new Scope();
-  private readonly cancellations: Cancellations;
-  private readonly delayed = new DelayedCleanups();
-  private readonly ends = new ScopeEnds(this.root, () => !this.delayed.isEmpty);
-  private readonly audit = new CancellationAudit();
-  /** The steps with `cancelable: false` that were called while an effect was pending. */
-  private readonly lateSteps = new WeakSet<Call>();
+  readonly cancellations: Cancellations;
+  private readonly ends = new ScopeEnds(this.root, () => this.hasDelayedCleanups);
   /** The inner scopes whose functions have not ended. */
   private readonly running = new Set<Scope>();
   /** What the functions of `job.nonCancelable()` and the steps with `cancelable: false` have thrown. */
@@ -62,7 +56,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     private readonly context: TurnContext,
     private readonly turns: Turns,
   ) {
-    this.cancellations = new Cancellations(context, this.audit);
+    this.cancellations = new Cancellations(context);
   }
 
   /** True for a canceled sleep or wait for a signal, which receives no outcome (rule H3). */
@@ -77,9 +71,9 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     if (!this.enter(scope, call)) return false;
     const numberInScope = scope.nextNumber(`${kindOf(call)} ${call.name}`);
     const isHeld = this.cancellations.holds(call);
-    this.audit.onCalled(call);
-    if (!isHeld) this.delayed.onBegun(call, scope);
-    if (isProtectedStep(call) && this.delayed.mustWait(scope)) this.lateSteps.add(call);
+    if (!isHeld && call.isCompensation && call.name !== FINISH_STEP)
+      this.context.compensations.unfinished.add(call);
+    if (call instanceof StepCall) call.isLate = isProtectedStep(call) && scope.hasPendingEffect;
     if (isHeld && scope === this.root) this.context.origin.onCanceled(call, true);
     if (!isHeld)
       this.context.ids.assign({
@@ -96,14 +90,9 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     return !isHeld;
   }
 
-  delays(call: Call, begin: () => void): boolean {
-    if (this.lateSteps.has(call)) this.delayed.add(scopeOf(call), begin);
-    return this.lateSteps.has(call);
-  }
-
   beginDelayed(): boolean {
-    if (this.delayed.isEmpty) return false;
-    this.context.react(() => this.delayed.begin('all'));
+    if (!this.hasDelayedCleanups) return false;
+    this.context.react(() => this.context.compensations.begin('all'));
     return true;
   }
 
@@ -134,8 +123,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     // A function that nothing awaits may throw the error, at once or after its compensation.
     if (this.lastError !== undefined) ignoreIfUnhandled(this.lastError);
     scopeOf(call).remove(call);
-    this.delayed.onSettled(call, scopeOf(call));
-    this.audit.onSettled(call, cancellations.has(call));
+    this.context.compensations.onSettled(call);
     cancellations.onSettled(call);
     this.ends.removeCleanup(call);
   }
@@ -162,19 +150,18 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     fork: GroupFork,
     tasks: readonly ScopeTask[],
   ): Promise<unknown> {
-    return this.runFork(parent, fork, (outer, settle) => {
-      const cancellation = this.cancellations.of(outer);
-      if (cancellation !== undefined && cancellation.loss === undefined && tasks.length > 0)
-        this.audit.onCanceledFork(outer, this.context.clock);
-      new BranchGroup(this, outer, fork, tasks, settle).advance();
-    });
+    return this.runFork(parent, fork, (outer, settle) =>
+      new BranchGroup(this, outer, fork, tasks, settle).advance(),
+    );
   }
 
   runNonCancelable(parent: JobScope | undefined, task: ScopeTask): Promise<unknown> {
     const fork = this.newFork(parent, 'nonCancelable');
     return this.runFork(parent, fork, (outer, settle) => {
       const scope = new Scope(outer, fork);
+      const { unfinished } = this.context.compensations;
       const onOver = (how: Settlement): void => {
+        unfinished.delete(scope);
         if (how.failure !== undefined && !isCancellation(how.failure.error)) {
           this.cleanupErrors.add(ignoreIfUnhandled(how.failure.error));
           this.ends.onCleanupFailed(outer, how.failure);
@@ -182,11 +169,10 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
         settle(how);
       };
       this.ends.addCleanup(scope);
-      if (this.audit.isReacting(outer, this.context.clock)) this.context.ids.setFlag(COMPENSATION_RECORD);
+      unfinished.add(scope);
       const begin = (): void => this.runScope(scope, task, () => undefined, onOver);
       // The function must see the AsyncLocalStorage values of its call.
-      if (this.delayed.mustWait(outer)) this.delayed.add(outer, AsyncResource.bind(begin));
-      else begin();
+      this.context.compensations.beginAfter(() => outer.hasPendingEffect, AsyncResource.bind(begin));
     });
   }
 
@@ -225,6 +211,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
       this.context.schedule();
     };
     this.running.add(scope);
+    this.cancellations.onOpened(scope);
     task(scope).then(
       (value) => end({ value }),
       (error: unknown) => end({ failure: { error } }),
@@ -298,10 +285,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     const outcome: Settlement = how === 'threw' ? { failure: { error: value } } : { value };
     const end = {
       scope: scope as Scope,
-      proceed: (failure?: Failure): void => {
-        if (!context.isClosed) context.skippedCalls.save();
-        proceed(this.combine(outcome, failure).failure);
-      },
+      proceed: (failure?: Failure): void => proceed(this.combine(outcome, failure).failure),
     };
     if (how === 'finish') ends.deferFinish({ ...end, caller: context.scope.current() });
     else ends.deferEnd(end);
@@ -309,15 +293,11 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     return true;
   }
 
-  /** What a canceled handler has left undone (rule J18), apart from the failed calls of its compensations. */
-  leftoversOf(thrown: unknown): Pick<RetryEvent, 'isIncomplete' | 'uncompensated'> {
-    const hasFailedCleanup = [...withCauses(thrown), ...this.hiddenErrors].some(
+  /** True if a function of `job.nonCancelable()` has thrown this error, or one that it hides. */
+  hasFailedCleanup(thrown: unknown): boolean {
+    return [...withCauses(thrown), ...this.hiddenErrors].some(
       (error) => this.cleanupErrors.has(error) && !isCancellation(error),
     );
-    if (hasFailedCleanup || this.audit.hasSkippedCompensation) return { isIncomplete: true };
-    const { calls, store } = this.context;
-    const step = this.audit.uncompensatedAmong(calls.calls, store.appliedRetry?.steps ?? []);
-    return step === undefined ? {} : { uncompensated: step.id.slice(0, NAME_SHOWN_MAX) };
   }
 
   get hasDeferredEnd(): boolean {
@@ -326,11 +306,11 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
 
   /** They begin when the run is closed. */
   get hasDelayedCleanups(): boolean {
-    return !this.delayed.isEmpty;
+    return this.context.compensations.delayed.size > 0;
   }
 
   get hasWork(): boolean {
-    return this.cancellations.hasWork || this.delayed.hasWork || this.ends.hasWork;
+    return this.cancellations.hasWork || this.context.compensations.hasDue || this.ends.hasWork;
   }
 
   beforeWrites(): void {
@@ -345,13 +325,12 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     const { context, turns, cancellations, ends } = this;
     if (turns.handlerEnd !== undefined || !this.hasWork) return false;
     const children = cancellations.interrupt();
-    if (children.size > 0)
-      turns.loop.waitFor(cancelChildren(turns.host.dispatch, children, { isFinal: true }));
+    if (children.size > 0) turns.loop.waitFor(cancelChildren(turns.host.dispatch, children));
     else if (cancellations.hasWork) {
       context.clock += 1;
       context.react(() => cancellations.rejectDue());
     } else if (context.progress.isOrdered) return false;
-    else if (this.delayed.hasWork) context.react(() => this.delayed.begin('due'));
+    else if (context.compensations.hasDue) context.react(() => context.compensations.begin('due'));
     else if (ends.hasWork) context.react(() => ends.proceed());
     else return false;
     return true;
@@ -366,7 +345,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   close(reason: unknown): void {
     this.cancellations.close(reason);
     this.ends.close();
-    this.delayed.begin('all');
+    this.context.compensations.begin('all');
   }
 }
 

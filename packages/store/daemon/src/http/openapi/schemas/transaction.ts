@@ -105,7 +105,11 @@ export const OPERATION = component(
         { data: anyJson('The data of the signal.') },
       ),
     ),
-    cancel: component('TxnCancel', 'Cancels a job and its child jobs.', closedObject(JOB)),
+    cancel: component(
+      'TxnCancel',
+      'Cancels a job and its child jobs.',
+      closedObject(JOB, { force: boolean('Also if a compensation is due, which then never runs.') }),
+    ),
     wait: component(
       'TxnWait',
       'Makes a running job wait for a signal, for a time, or for whichever comes first.',

@@ -23,6 +23,7 @@ import {
   type Revision,
   type ScanPage,
   type VersionReader,
+  supports,
 } from '@kvd/store-protocol';
 import type { ReplicaApi } from '@kvd/store-service';
 import { DELETE_RANGE_KEYS_MAX } from '@kvd/state';
@@ -66,6 +67,7 @@ export async function postErase(
 
   const { relatives, isPartial } = await findJobRelatives(versionReaderOf(call, targets), target);
   for (const relative of relatives) checkPermission(call, targets, relative.target);
+  const insistence = force && supports(await call.clusterVersion(), 'due-compensations') ? { force } : {};
   const results: Extract<SuccessResult, { type: 'erased' }>[] = [];
   const collect: ResultRenderer = (result) => {
     if (result.type === 'erased') results.push(result);
@@ -76,7 +78,10 @@ export async function postErase(
   const eraseUnlinked = async (after: Revision, through: Revision): Promise<HttpResponse | null> => {
     for (const relative of relatives) {
       if (relative.isLinked || relative.revision <= after || relative.revision > through) continue;
-      const response = await mutateRelative({ type: 'erase', target: relative.target }, collect);
+      const response = await mutateRelative(
+        { type: 'erase', target: relative.target, ...insistence },
+        collect,
+      );
       if (response.status !== 200) return response;
     }
     return null;
@@ -91,7 +96,8 @@ export async function postErase(
       ...relatives.map((each) => each.target),
     ]);
   const response =
-    (await eraseUnlinked(0, firstAttempt)) ?? (await mutate({ type: 'erase', target }, collect));
+    (await eraseUnlinked(0, firstAttempt)) ??
+    (await mutate({ type: 'erase', target, ...insistence }, collect));
   const own = results.at(-1);
   if (response.status !== 200 || own === undefined) return response;
   const failure = await eraseUnlinked(firstAttempt, own.revision);

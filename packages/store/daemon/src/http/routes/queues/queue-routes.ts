@@ -28,6 +28,7 @@ import {
   type QueueAccess,
   scheduleJson,
   type StoredJob,
+  supports,
   type Timetable,
 } from '@kvd/store-protocol';
 import { sendJsonLines } from '../../json-lines.js';
@@ -124,9 +125,14 @@ export async function addJob(queue: QueueCall<JobValue>): Promise<HttpResponse> 
   return isKeyTaken && hasNewDefault && queue.call.headers.idempotencyKey !== undefined ? add(0) : response;
 }
 
-export function removeJob(queue: QueueCall): Promise<HttpResponse> {
+/** Older replicas do not know `force`, and refuse no deletion. */
+async function needsForce({ query, call }: QueueCall): Promise<boolean> {
+  return query.flag('force') && supports(await call.clusterVersion(), 'due-compensations');
+}
+
+export async function removeJob(queue: QueueCall): Promise<HttpResponse> {
   const state = stateParameter(queue, 'if_state');
-  const removal = queue.keys.change('remove', queue.id, state);
+  const removal = queue.keys.change('remove', queue.id, state, await needsForce(queue));
   // Clients read a cancellation from the reason in the history.
   return queue.changeJob(removal, state === undefined ? 'job' : `${state} job`, cancellationReason);
 }
@@ -136,6 +142,7 @@ export async function clearQueue(queue: QueueCall): Promise<HttpResponse> {
   const state = queue.query.name('state') as JobState | undefined;
   const access: QueueAccess = {
     queue: queue.keys.queue,
+    force: await needsForce(queue),
     read: (query) => queue.readJobs(query),
     commit: async (success) => (await queue.transact({ compares: [], success, failure: [] })).results,
   };

@@ -17,9 +17,16 @@ import { historyReader } from './job-history.js';
 import { isSameJob } from './preconditions.js';
 import type { QueueCall } from './queue-call.js';
 
-/** POST …/ID/retry[?from=NAME[&revoke=kvd:cancel]|force]: retries a failed job, with its attempts reset. */
+/** POST …/ID/retry[?from=NAME[&revoke=kvd:cancel][&undone=NAME…][&standing=NAME…]|force]: retries a failed job, with its attempts reset. */
 export async function retryJob(queue: QueueCall): Promise<HttpResponse> {
-  const mode = retryModeOf(queue.query.utf8('from'), queue.query.flag('force'), queue.query.utf8('revoke'));
+  const { query } = queue;
+  const mode = retryModeOf({
+    from: query.utf8('from'),
+    force: query.flag('force'),
+    revoke: query.utf8('revoke'),
+    undone: query.list('undone'),
+    standing: query.list('standing'),
+  });
   // Called only to validate the headers, before anything is forgotten.
   prepareMutation(queue.call);
   const firstRevision = await revisionOfFirstAttempt(queue.call);

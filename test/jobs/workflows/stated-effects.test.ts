@@ -1,0 +1,425 @@
+/** Keys change, and cancellations are clean, only by what a step or the operator has said (docs/internals/WORKFLOWS.md, "Effects"). */
+import { type Job, op, PermanentError, type Queue, type StepOptions } from '@kvd/client';
+import t, { type Test } from 'tap';
+import { kvctlBin, runProgram } from '../../support/cluster.js';
+import { until } from '../../support/kvd-process.js';
+import {
+  follower,
+  kv,
+  MODES,
+  newQueue,
+  QUIET,
+  raise,
+  reaches,
+  start,
+  startWork,
+  waitsFor,
+  warnings,
+} from './support/workflow-cluster.js';
+
+type Task = (job: Job) => Promise<unknown>;
+
+/** It applies each key once. While it is down, a charge loses its response, and a refund has no effect. */
+class Bank {
+  charges = 0;
+  readonly down: Set<string>;
+  private readonly keys = new Set<string>();
+
+  constructor(...down: ('charge' | 'refund')[]) {
+    this.down = new Set(down);
+  }
+
+  readonly charge = (job: Job, name = 'charge'): Promise<unknown> =>
+    job.step(name, ({ idempotencyKey }) => {
+      if (this.isNew(idempotencyKey)) this.charges += 1;
+      if (this.down.has('charge')) raise(new PermanentError('504'));
+    });
+
+  refund(undoes?: StepOptions['undoes']): Task {
+    const refund = ({ idempotencyKey }: { readonly idempotencyKey: string }): void => {
+      if (this.down.has('refund')) raise(new PermanentError('503'));
+      if (this.isNew(idempotencyKey)) this.charges = 0;
+    };
+    return (job) => job.step('refund', refund, { undoes });
+  }
+
+  private isNew(key: string): boolean {
+    return this.keys.size < this.keys.add(key).size;
+  }
+}
+
+const step =
+  (name: string, undoes?: string): Task =>
+  (job) =>
+    job.step(name, () => null, { undoes });
+const inOrder =
+  (...tasks: Task[]): Task =>
+  async (job) => {
+    for (const task of tasks) await task(job);
+  };
+const saga =
+  (body: Task, undo: Task): Task =>
+  (job) =>
+    body(job).catch((error: unknown) => job.nonCancelable(undo).then(() => raise(error)));
+const confirmed: Task = (job) => job.waitFor('confirmed');
+
+function serve(t: Test, handler: Task): Queue {
+  const queue = newQueue();
+  const worker = queue.workflow(handler, QUIET);
+  t.teardown(() => worker.close({ timeoutMs: 0 }));
+  return queue;
+}
+
+/** Runs the job until it has failed, and then brings the bank back. */
+async function failed(t: Test, bank: Bank, handler: Task, options = {}): Promise<Queue> {
+  const queue = await start(t, handler, options);
+  await reaches(queue, 'failed');
+  bank.down.clear();
+  return queue;
+}
+
+async function paidOnce(t: Test, queue: Queue, bank: Bank): Promise<void> {
+  await queue.result('a');
+  t.equal(bank.charges, 1);
+}
+
+async function isClean(queue: Queue): Promise<boolean> {
+  await queue.requestCancel('a');
+  await reaches(queue, 'failed');
+  return (await queue.get('a'))?.canceled === true;
+}
+
+const kvctl = (...words: string[]): ReturnType<typeof runProgram> =>
+  runProgram(kvctlBin, ['-e', follower, ...words]);
+const http = async (method: string, path: string): Promise<number> =>
+  (await fetch(`http://${follower}/v1/queues/${path}`, { method })).status;
+
+/** Each causes the charge in a call named `charge`, and refunds it with this option. */
+const SHAPES: Record<string, (t: Test, bank: Bank, undoes?: string) => Task> = {
+  'a step': (_, bank, undoes) => saga(bank.charge, bank.refund(undoes)),
+  'a nested step': (_, bank, undoes) =>
+    saga((job) => job.step('charge', () => bank.charge(job, 'card')), bank.refund(undoes)),
+  'a child': (t, bank, undoes) => {
+    const payments = serve(t, bank.charge);
+    return saga((job) => job.call('charge', payments, null, { id: 'payment' }), bank.refund(undoes));
+  },
+  'a step in another branch': (_, bank, undoes) => (job) =>
+    job.all([bank.charge, saga(async (job) => bank.down.size > 0 && confirmed(job), bank.refund(undoes))]),
+};
+
+for (const [shape, handlerOf] of Object.entries(SHAPES)) {
+  t.test(`${shape} that a step undoes gets a new key`, async (t) => {
+    const bank = new Bank('charge');
+    const queue = await failed(t, bank, inOrder(step('reserve'), handlerOf(t, bank, 'charge')));
+    await t.rejects(queue.retry('a', { force: true }), /--from charge$/);
+    await queue.retry('a', { from: 'reserve' });
+    await paidOnce(t, queue, bank);
+  });
+
+  for (const statement of ['undone', 'standing'])
+    t.test(`${shape} about which nothing is said needs a statement, such as ${statement}`, async (t) => {
+      const bank = statement === 'undone' ? new Bank('charge') : new Bank('charge', 'refund');
+      const queue = await failed(t, bank, inOrder(step('reserve'), handlerOf(t, bank)));
+      const { message } = (await queue
+        .retry('a', { from: 'reserve' })
+        .catch((error: unknown) => error)) as Error;
+      t.match(message, /would repeat .*'charge'/);
+      const command = message.split('\n').find((line) => line.includes(`--${statement} charge`)) ?? '';
+      t.match(await kvctl(...command.trim().split(' ').slice(1)), { code: 0 });
+      await paidOnce(t, queue, bank);
+    });
+}
+
+t.test('a refund that has failed says nothing, not even about a charge that has succeeded', async (t) => {
+  const bank = new Bank('refund');
+  const ship: Task = (job) => job.step('ship', () => bank.down.size > 0 && raise(new PermanentError('no')));
+  const queue = await failed(t, bank, saga(inOrder(bank.charge, ship), bank.refund('charge')));
+  await t.rejects(
+    queue.retry('a', { from: 'charge', standing: ['ship', 'refund'] }),
+    /would repeat 'charge'/,
+  );
+  t.equal(
+    await http('POST', `${queue.name}/a/retry?from=charge&standing=charge&standing=ship&standing=refund`),
+    200,
+  );
+  await paidOnce(t, queue, bank);
+});
+
+t.test(
+  'from does not keep a step that has been undone, and takes only statements that make sense',
+  async (t) => {
+    const bank = new Bank('charge');
+    const queue = await failed(
+      t,
+      bank,
+      saga(inOrder(step('reserve'), bank.charge), inOrder(bank.refund('charge'), step('release', 'reserve'))),
+    );
+    await t.rejects(queue.retry('a', { from: 'charge' }), /has undone a step.*--from reserve$/s);
+    await t.rejects(queue.retry('a', { from: 'reserve', undone: ['chrage'] }), /no call named 'chrage'/);
+    await t.rejects(queue.retry('a', { from: 'reserve', undone: ['charge'], standing: ['charge'] }), /both/);
+    await t.rejects(queue.retry('a', { undone: ['charge'] }), /together with 'from'/);
+    await t.rejects(queue.retry('a', { from: 'reserve', undone: 'charge' as never }), /expected a list/);
+  },
+);
+
+t.test('the advice keeps the key of a success that nothing has undone', async (t) => {
+  const bank = new Bank('refund');
+  const ship: Task = (job) => job.step('ship', () => bank.down.size > 0 && raise(new PermanentError('no')));
+  const queue = await failed(
+    t,
+    bank,
+    saga(inOrder(step('reserve'), bank.charge, ship), step('release', 'reserve')),
+  );
+  await t.rejects(queue.retry('a'), /--from reserve --standing charge$/);
+  await queue.retry('a', { from: 'reserve', standing: ['charge', 'ship'] });
+  await paidOnce(t, queue, bank);
+});
+
+t.test('a name means the call of the own branch, and an ambiguous one means none', async (t) => {
+  const bank = new Bank('charge');
+  const pay = saga(bank.charge, bank.refund('charge'));
+  await (await failed(t, bank, (job) => job.all([pay, pay]))).retry('a', { from: 'charge' });
+  const both: Task = (job) =>
+    Promise.allSettled([bank.charge(job), bank.charge(job)]).then(() => raise(new Error('no')));
+  bank.down.add('charge');
+  const queue = await failed(t, bank, saga(both, bank.refund('charge')));
+  await t.rejects(queue.retry('a', { from: 'charge' }), /would repeat 'charge', 'charge#2'/);
+  t.match(warnings.join(), /several calls are named 'charge'/);
+});
+
+for (const beginsPatched of [false, true])
+  t.test(`a retry does not change a patch that was ${beginsPatched} for a step that has begun`, async (t) => {
+    const bank = new Bank('charge');
+    const handler = inOrder(step('reserve'), async (job) => {
+      const hasCall = beginsPatched || bank.down.size === 0;
+      await bank.charge(job, hasCall && (await job.patched('api')) ? 'new' : 'old');
+    });
+    const queue = await failed(t, bank, handler);
+    await queue.retry('a', { from: 'reserve', standing: [beginsPatched ? 'new' : 'old'] });
+    await paidOnce(t, queue, bank);
+  });
+
+for (const [mode, options] of MODES)
+  for (const undoes of ['charge', undefined])
+    t.test(
+      `the cancellation of a job whose charge has failed is ${undoes ? '' : 'not '}clean, ${mode}`,
+      async (t) => {
+        const bank = new Bank('charge');
+        const body = inOrder((job) => bank.charge(job).catch(() => undefined), confirmed);
+        const queue = await start(t, saga(body, bank.refund(undoes)), options);
+        await waitsFor(queue, 'confirmed');
+        t.equal(await isClean(queue), undoes !== undefined);
+      },
+    );
+
+t.test(
+  'neither a nested failure nor one that a retry has forgotten is hidden by a cancellation',
+  async (t) => {
+    const bank = new Bank('charge');
+    const nested = await start(
+      t,
+      inOrder((job) => job.step('pay', () => bank.charge(job).catch(() => null)), confirmed),
+    );
+    await waitsFor(nested, 'confirmed');
+    t.notOk(await isClean(nested));
+
+    const queue = await start(
+      t,
+      inOrder((job) => job.waitFor('go'), bank.charge),
+    );
+    await queue.signal('a', 'go');
+    await reaches(queue, 'failed');
+    await queue.retry('a', { from: 'go', standing: ['charge'] });
+    await waitsFor(queue, 'go');
+    t.notOk(await isClean(queue));
+  },
+);
+
+t.test('a refund whose failure is caught needs a person, and a retry repeats it', async (t) => {
+  const bank = new Bank('refund');
+  const undo = inOrder(
+    (job) =>
+      bank
+        .refund('charge')(job)
+        .catch(() => undefined),
+    step('release'),
+  );
+  const queue = await start(t, saga(inOrder(bank.charge, confirmed), undo));
+  await waitsFor(queue, 'confirmed');
+  t.notOk(await isClean(queue));
+  bank.down.clear();
+  t.equal(await queue.retryAll(), 1);
+  await until(async () => (await queue.get('a'))?.canceled === true, 'the refund');
+  t.equal(bank.charges, 0);
+});
+
+t.test('a cancellation is clean if that of its child is', async (t) => {
+  const bank = new Bank('refund');
+  const children = serve(t, saga(inOrder(bank.charge, confirmed), bank.refund('charge')));
+  const queue = await start(t, (job) => job.call('pay', children, null, { id: 'a' }));
+  await waitsFor(children, 'confirmed');
+  t.notOk(await isClean(queue));
+  bank.down.clear();
+  await children.retryAll();
+  await until(async () => (await children.get('a'))?.canceled === true, 'the refund');
+  await queue.retry('a');
+  await until(async () => (await queue.get('a'))?.canceled === true, 'the parent');
+});
+
+for (const isReplayed of [false, true])
+  t.test(
+    `a refund ${isReplayed ? 'in another run says nothing about' : 'waits for'} a charge that outlasts its timeout`,
+    async (t) => {
+      const events: string[] = [];
+      const response = Promise.withResolvers<void>();
+      const slow = (): Promise<unknown> => response.promise.then(() => events.push('charge'));
+      const charge: Task = (job) =>
+        job.step('charge', slow, { timeoutMs: 1, attempts: 1 }).catch(() => undefined);
+      const refund: Task = (job) => job.step('refund', () => events.push('refund'), { undoes: 'charge' });
+      const queue = await start(t, saga(inOrder(charge, confirmed), inOrder(step('begin'), refund)), {
+        alwaysReplay: isReplayed,
+        ...(isReplayed && { maxCachedJobs: 0 }),
+      });
+      await waitsFor(queue, 'confirmed');
+      const clean = isClean(queue);
+      if (!isReplayed) {
+        await until(
+          async () => (await queue.history('a')).some(({ name }) => name === 'begin'),
+          'the compensation',
+        );
+        response.resolve();
+      }
+      t.same([await clean, events], isReplayed ? [false, ['refund']] : [true, ['charge', 'refund']]);
+    },
+  );
+
+t.test('a refund waits for a child in another branch', async (t) => {
+  const bank = new Bank();
+  const children = serve(t, (job) => job.nonCancelable(inOrder(confirmed, bank.charge)));
+  const pay: Task = (job) => job.call('pay', children, null, { id: 'a' });
+  const queue = await start(t, (job) => job.all([pay, saga((job) => job.waitFor('x'), bank.refund('pay'))]));
+  await waitsFor(children, 'confirmed');
+  await queue.requestCancel('a');
+  await until(async () => (await children.get('a'))?.cancelRequested === true, 'the request');
+  await reaches(queue, 'suspended');
+  await children.signal('a', 'confirmed');
+  await reaches(queue, 'failed');
+  t.equal(bank.charges, 0);
+});
+
+t.test('no deletion drops a compensation that is due, unless it has force', async (t) => {
+  const queue = await start(t, saga(inOrder(step('charge'), confirmed), step('refund')));
+  type Deletion = (id: string, force: boolean) => Promise<unknown>;
+  const check = (isDone: boolean): unknown => isDone || raise(new Error('compensation due'));
+  const deletions: Record<string, Deletion> = {
+    cancel: (id, force) => queue.cancel(id, { force }),
+    erase: (id, force) => queue.erase(id, { force }),
+    clear: (_, force) => queue.clear({ state: 'waiting', force }),
+    txn: (id, force) =>
+      kv
+        .txn()
+        .then(op.cancel(queue, id, { force }))
+        .commit(),
+    http: async (id, force) => check((await http('DELETE', `${queue.name}/${id}?force=${force}`)) === 200),
+    kvctl: async (id, force) =>
+      check((await kvctl('queue', 'cancel', queue.name, id, ...(force ? ['--force'] : []))).code === 0),
+  };
+  for (const id of Object.keys(deletions)) await queue.add(null, { id });
+  for (const id of Object.keys(deletions)) await reaches(queue, 'suspended', id);
+  await queue.pause();
+  for (const [id, remove] of Object.entries(deletions)) {
+    await queue.requestCancel(id);
+    await t.rejects(remove(id, false), /compensation due/, id);
+    t.ok(await queue.get(id));
+    await remove(id, true);
+    t.notOk(await queue.get(id));
+  }
+  t.ok(await queue.cancel('a'), 'a job that nobody has asked to cancel has none due');
+});
+
+t.test(
+  'a failed compensation is due until it has succeeded, also for the parent of a compensating child',
+  async (t) => {
+    const bank = new Bank('charge', 'refund');
+    const queue = await failed(t, bank, saga(bank.charge, bank.refund('charge')));
+    await t.rejects(queue.drop('a'), /compensation due/);
+    await queue.retry('a');
+    await reaches(queue, 'failed');
+    await t.resolves(queue.drop('a'));
+
+    const children = serve(t, saga(new Bank('charge').charge, confirmed));
+    const parents = await start(t, (job) => job.call('pay', children, null, { id: 'a' }));
+    await waitsFor(children, 'confirmed');
+    await t.rejects(parents.cancel('a'), /compensation due/);
+  },
+);
+
+t.test('a retry after a missed deadline is refused, and its advice completes the job', async (t) => {
+  const bank = new Bank();
+  const deadline: Task = async (job) =>
+    (await job.waitFor('confirmed', { timeoutMs: 0 })) ?? raise(new Error('late'));
+  await t.rejects((await failed(t, bank, deadline)).retry('a'), /error of its own/);
+  const queue = await failed(t, bank, saga(inOrder(bank.charge, deadline), bank.refund('charge')));
+  await queue.signal('a', 'confirmed', true);
+  await t.rejects(queue.retry('a'), /--from charge$/);
+  await queue.retry('a', { from: 'charge' });
+  await paidOnce(t, queue, bank);
+});
+
+t.test(
+  'a corrected bug needs from only if the job has compensated, and no retry leaves it postponed',
+  async (t) => {
+    const bank = new Bank();
+    const body = inOrder(
+      bank.charge,
+      async () => bank.down.size > 0 && raise(new TypeError('bug')),
+      step('confirm'),
+    );
+    const run = (handler: Task): Promise<Queue> => {
+      bank.charges = 0;
+      bank.down.add('the correction');
+      return failed(t, bank, handler);
+    };
+    const plain = await run(body);
+    await plain.retry('a');
+    await paidOnce(t, plain, bank);
+
+    await t.rejects((await run(saga(body, bank.refund()))).retry('a'), /ran 'refund'/);
+
+    const audited = await run(saga(body, step('audit')));
+    await audited.retry('a', { force: true });
+    await paidOnce(t, audited, bank);
+
+    const unprotected = await run((job) =>
+      body(job).catch((error: unknown) =>
+        bank
+          .refund()(job)
+          .then(() => raise(error)),
+      ),
+    );
+    await unprotected.retry('a');
+    await t.rejects(unprotected.result('a'), /retry it with 'from'/);
+    await unprotected.retry('a', { from: 'charge' });
+    await paidOnce(t, unprotected, bank);
+  },
+);
+
+t.test(
+  'a failed job that was canceled afterward is revived by the command that its refusal shows',
+  async (t) => {
+    const bank = new Bank('charge');
+    const queue = await failed(t, bank, saga(bank.charge, bank.refund('charge')));
+    t.ok(await isClean(queue));
+    await t.rejects(
+      queue.retry('a', { from: 'charge', revoke: 'kvd:cancel' }),
+      /would stay canceled.*--from refund --revoke kvd:cancel$/s,
+    );
+    await queue.retry('a', { from: 'refund', revoke: 'kvd:cancel' });
+    await paidOnce(t, queue, bank);
+  },
+);
+
+t.test('a step of work() gets its context without any option', async (t) => {
+  const queue = await startWork(t, (job) => job.step('charge', ({ idempotencyKey }) => idempotencyKey));
+  t.match(await queue.result('a'), /^[0-9a-f]{32}$/);
+});
