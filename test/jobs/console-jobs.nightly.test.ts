@@ -186,7 +186,7 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
             await job.step('charge', () => Promise.reject(new PermanentError('declined')));
           await job.waitFor('confirmed');
         } catch (error) {
-          await job.step('release', () => undefined, { cancelable: false });
+          await job.step('release', () => undefined, { cancelable: false, undoes: ['reserve', 'insure'] });
           throw error;
         }
       },
@@ -208,9 +208,6 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
       /Step release/,
     ]);
     t.same(await faultsOf(page, false), []);
-    await press(page, 'Retry t');
-    await page.getByRole('alert').getByText('no compensation has failed').waitFor();
-    expectStatus(400);
     await trips.add('saga', { id: 'u' });
     await trips.result('u').catch(() => undefined);
     await open(page, 'jobs?queue=trips&state=failed');

@@ -8,7 +8,7 @@ import { bytesOf, readBytesField, escapeForDisplay } from '../api/bytes.js';
 import { Command } from '../ui/command.js';
 import { Button, TextField } from '../ui/controls.js';
 import { ErrorMessage } from '../ui/text.js';
-import { formatBytes, count, formatDuration, formatDateTime, plural } from '../ui/format.js';
+import { formatBytes, count, formatDuration, formatDateTime, formatInterval, plural } from '../ui/format.js';
 import { usePolling } from '../ui/polling.js';
 import { members, replicas } from '../state/cluster.js';
 import { describeRange } from '../state/key-range.js';
@@ -172,7 +172,7 @@ function Leases({ all }: { readonly all: readonly LeaseInfo[] }) {
           <b>{lease}</b>
           <span>
             <meter min={0} max={ttlMs} value={remainingMs} title="Time left" /> {formatDuration(remainingMs)}{' '}
-            of {formatDuration(ttlMs)} left
+            of {formatInterval(ttlMs)} left
           </span>
           <Command text={`kvctl lease show ${lease}`} />
         </li>

@@ -92,11 +92,12 @@ function SidePanel({ isOpen, closeHref, children }: SidePanelProps) {
   const target = useRef<HTMLElement>(null);
   useAbortableEffect(
     (signal) => {
-      if (!isOpen) return;
-      // Moves the focus here if it was in the list and the list is now hidden.
       const { activeElement } = document;
       const isFocusLost = activeElement === document.body || activeElement?.checkVisibility() === false;
-      if (isFocusLost && hasNavigated.value) target.current?.focus();
+      // The focus comes here from a list that is now hidden, and returns to its row when the panel is closed.
+      const row = document.querySelector<HTMLElement>('.rows a[tabindex="0"]');
+      if (isFocusLost && hasNavigated.value) (isOpen ? target.current : row)?.focus();
+      if (!isOpen) return;
       const onKey = ({ key, target }: KeyboardEvent): void => {
         const isTyping = target instanceof Element && target.closest('form') !== null;
         if (key === 'Escape' && !isTyping) location.hash = closeHref;

@@ -20,10 +20,9 @@ const CHANGED_LINES_MAX = 2_000;
  */
 export function DiffView({ before, after }: { readonly before: Bytes | null; readonly after: Bytes | null }) {
   const changes = useMemo(() => {
-    const [old, current] = [linesOf(before), linesOf(after)];
-    return old === null || current === null
-      ? undefined
-      : diffLines(old, current, { timeout: DIFF_TIMEOUT_MS });
+    const [old, current] = [textOf(before ?? ''), textOf(after ?? '')];
+    if (old === null || current === null) return undefined;
+    return diffLines(...comparable(old, current), { timeout: DIFF_TIMEOUT_MS });
   }, [before, after]);
   if (before === after) return <HelpText>No changes.</HelpText>;
   if (changes === undefined)
@@ -61,11 +60,19 @@ export function shortened(text: string): string {
   return omitted <= 0 ? text : `${text.slice(0, EDITOR_PART_LENGTH)} … ${plural(omitted, 'more character')}`;
 }
 
-/** Returns the text to diff, with JSON pretty-printed. Returns null if the value is not text. */
-function linesOf(value: Bytes | null): string | null {
-  if (value === null || value === '') return '';
-  const text = textOf(value);
-  if (text === null) return null;
-  const lines = prettyPrint(text) ?? text;
-  return lines.endsWith('\n') ? lines : `${lines}\n`;
+/** Returns the texts to diff. JSON on one line is pretty-printed, unless that hides the change. Line ends that differ are made visible. */
+function comparable(before: string, after: string): [string, string] {
+  const pretty = (text: string): string => {
+    const json = text.trimEnd();
+    const formatted = /[\r\n]/.test(json) ? null : prettyPrint(json);
+    return formatted === null ? text : formatted + text.slice(json.length);
+  };
+  const [old, current] = pretty(before) === pretty(after) ? [before, after] : [pretty(before), pretty(after)];
+  const endsDiffer = old !== '' && current !== '' && old.endsWith('\n') !== current.endsWith('\n');
+  const linesOf = (text: string): string => {
+    const lines = text.replaceAll('\r', '␍');
+    if (lines === '' || lines.endsWith('\n')) return lines;
+    return endsDiffer ? `${lines} (no newline at the end)\n` : `${lines}\n`;
+  };
+  return [linesOf(old), linesOf(current)];
 }

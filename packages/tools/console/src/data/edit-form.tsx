@@ -46,7 +46,7 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const writer = useMemo(() => draft?.writer ?? new Writer(), []);
   /** The version of the key that the user saw. Only this version may be overwritten. */
   const baseEntry = useSignal(draft === undefined ? entry : draft.baseEntry);
-  const stored = baseEntry.value === null ? '' : (textOf(baseEntry.value.value) ?? '');
+  const stored = textIn(baseEntry.value) ?? '';
   // The text as first shown in the editor (JSON is pretty-printed), and `toStored`, which converts edited text back.
   const original = useMemo(() => toEditable(stored), [stored]);
   const text = useSignal(draft?.text ?? original.text);
@@ -62,7 +62,8 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const isReviewing = useSignal(false);
   /** The contents of the uploaded file that replaces a binary value, or null if none has been selected. */
   const file = useSignal<Bytes | null>(null);
-  const isBinary = baseEntry.value !== null && !isText(baseEntry.value.value);
+  // What the user has typed stays in the editor, also if another client writes bytes meanwhile.
+  const isBinary = useMemo(() => draft === undefined && textIn(entry) === null, []);
   // While a write of this form is in doubt, the change may be its own. Trying again finds out, and is still conditional.
   const mayBeOwnChange = writer.isInDoubt.value && !isRefused.value;
   const isOutdated = !mayBeOwnChange && entry?.modRevision !== baseEntry.value?.modRevision;
@@ -75,7 +76,7 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const value = isBinary ? (file.value ?? baseEntry.value?.value ?? '') : edited;
   const syntaxError = isReviewing.value ? jsonSyntaxError(stored, text.value) : '';
   // After a conflict, the text that the other client wrote.
-  const theirs = isOutdated && !isBinary ? toEditable(textOf(entry?.value ?? '') ?? '').text : '';
+  const theirs = isOutdated && !isBinary ? toEditable(textIn(entry) ?? '(binary data)').text : '';
   useEffect(() => {
     const isChanged = text.value !== original.text;
     saveDraft(
@@ -207,4 +208,9 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
       </div>
     </Form>
   );
+}
+
+/** Null if the value is binary. */
+function textIn(entry: Entry | null): string | null {
+  return entry === null ? '' : isText(entry.value) ? textOf(entry.value) : null;
 }

@@ -111,14 +111,16 @@ export function SearchView({ folder, text, closeHref }: FolderPanelProps & { rea
           </li>
         ))}
       </ul>
-      {text !== '' && (
+      {text !== '' && (errorMessage.value === '' || hits.value.length > 0) && (
         <HelpText>
           {isBusy.value ? 'Searching… ' : ''}
           {plural(hits.value.length, 'key')} found
           {next.value === null || scanned.value === 0 ? '' : ` among the first ${count(scanned.value)}`}.
         </HelpText>
       )}
-      {text === '' || next.value === null ? null : isBusy.value ? (
+      {text === '' ||
+      next.value === null ||
+      (errorMessage.value !== '' && next.value === '') ? null : isBusy.value ? (
         <Button key="stop" onClick={stop}>
           Stop
         </Button>

@@ -3,11 +3,11 @@ import { useSignal } from '@preact/signals';
 import type { RefObject } from 'preact';
 import { useRef } from 'preact/hooks';
 import { type Bytes, escapeForDisplay } from '../api/bytes.js';
-import { errorMessageOf } from '../api/call.js';
+import { errorMessageOf, isApiError } from '../api/call.js';
 import { mayWrite } from '../state/session.js';
 import { Button } from '../ui/controls.js';
 import { plural } from '../ui/format.js';
-import { useWriter } from '../ui/hooks.js';
+import { setterOf, useWriter } from '../ui/hooks.js';
 import { ErrorMessage, HelpText } from '../ui/text.js';
 import { type Job } from './jobs.js';
 import { actionPath, queuePrefix } from './paths.js';
@@ -22,6 +22,7 @@ export interface Actions {
   readonly messageRef: RefObject<HTMLDivElement | null>;
   /** Sends a request and reports its outcome. It does nothing while another request is in progress. */
   readonly run: (confirmation: string, request: () => Promise<unknown>) => Promise<void>;
+  readonly dismiss: () => void;
 }
 
 export function useActions(queue: Bytes): Actions {
@@ -40,15 +41,30 @@ export function useActions(queue: Bytes): Actions {
     }
     isBusy.current = false;
   };
-  return { ...outcome.value, isAllowed: mayWrite(queuePrefix(queue)), messageRef, run };
+  const dismiss = (): void => {
+    outcome.value = { ...outcome.value, confirmation: '', error: '' };
+  };
+  return { ...outcome.value, isAllowed: mayWrite(queuePrefix(queue)), messageRef, run, dismiss };
 }
 
 export function ActionMessage({ actions }: { readonly actions: Actions }) {
   if (!actions.isAllowed) return <HelpText>Your token can read this queue, but not change it.</HelpText>;
+  const dismiss = (): void => {
+    actions.dismiss();
+    actions.messageRef.current?.focus({ preventScroll: true });
+  };
   return (
-    <div class="action-message" ref={actions.messageRef} tabIndex={-1}>
+    <div
+      class="action-message"
+      ref={actions.messageRef}
+      tabIndex={-1}
+      onKeyDown={({ key }) => key === 'Escape' && dismiss()}
+    >
       <p role="status">{actions.confirmation}</p>
       <ErrorMessage text={actions.error} />
+      {actions.confirmation + actions.error !== '' && (
+        <Button class="small dismiss" aria-label="Close the message" onClick={dismiss} />
+      )}
     </div>
   );
 }
@@ -72,6 +88,7 @@ interface ActionButtonProps {
   readonly question?: string;
   /** Throws if the response says that the action was carried out only in part. */
   readonly check?: (response: Response) => Promise<void>;
+  readonly onRefused?: () => void;
 }
 
 /** A button that sends a request. Deletions cannot be undone, so they ask first. */
@@ -83,7 +100,11 @@ export function ActionButton(props: ActionButtonProps) {
   const send = async (): Promise<void> => {
     const question = props.question ?? (method === 'DELETE' ? `${label}?` : undefined);
     if (question !== undefined && !confirm(question)) return;
-    await actions.run(confirmation, () => writer.send([], { method, path: path() }).then(check));
+    const onError = (error: unknown): never => {
+      if (isApiError(error, 'KVD_BAD_REQUEST')) props.onRefused?.();
+      throw error;
+    };
+    await actions.run(confirmation, () => writer.send([], { method, path: path() }).then(check, onError));
     if (!keepsFocus) actions.messageRef.current?.focus({ preventScroll: true });
   };
   return (
@@ -118,6 +139,12 @@ export function JobButtons({ job, actions }: { readonly job: Job; readonly actio
   const situation = JSON.stringify([state, job.addedMs, job.startMs, job.endMs]);
   const common = { actions, subject, situation };
   const hasEnded = state === 'failed' || state === 'done';
+  const hasCompensationDue = useSignal(false);
+  const deletion = {
+    ...common,
+    confirmation: `Job ${subject} was ${hasEnded ? 'dropped' : 'canceled'}.`,
+    method: 'DELETE',
+  } as const;
   // A delayed job that is blocked by its group is listed as waiting.
   const isDelayed = state === 'delayed' || (state === 'waiting' && (job.startMs ?? 0) > Date.now());
   return (
@@ -130,7 +157,7 @@ export function JobButtons({ job, actions }: { readonly job: Job; readonly actio
           path={() => actionPath(job, 'run-now')}
         />
       )}
-      {state === 'failed' && (
+      {state === 'failed' && !job.isCanceled && (
         <ActionButton
           {...common}
           caption="Retry"
@@ -148,12 +175,19 @@ export function JobButtons({ job, actions }: { readonly job: Job; readonly actio
         />
       )}
       <ActionButton
-        {...common}
+        {...deletion}
         caption={hasEnded ? 'Drop' : 'Cancel'}
-        confirmation={`Job ${subject} was ${hasEnded ? 'dropped' : 'canceled'}.`}
-        method="DELETE"
         path={() => `${actionPath(job)}&if_state=${state}`}
+        onRefused={setterOf(hasCompensationDue, true)}
       />
+      {hasCompensationDue.value && (
+        <ActionButton
+          {...deletion}
+          caption="Delete with force"
+          question={`Delete job ${subject}, although its compensation then never runs?`}
+          path={() => `${actionPath(job)}&if_state=${state}&force`}
+        />
+      )}
     </>
   );
 }

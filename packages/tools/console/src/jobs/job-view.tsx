@@ -31,6 +31,7 @@ export function JobView({ queue, id }: JobRef) {
     [limit.value, actions.count],
   );
   const details = typeof result === 'string' ? null : result;
+  const state = details?.job.isCanceled ? 'canceled' : details?.job.state;
   const showMore = (): void => {
     limit.value += ENTRIES_SHOWN;
   };
@@ -52,7 +53,7 @@ export function JobView({ queue, id }: JobRef) {
       {details !== null && (
         <>
           <section class="card" aria-label="Summary">
-            <b class={`job-state has-${details.job.state}`}>{details.job.state}</b>
+            <b class={`job-state has-${state}`}>{state}</b>
             <JobSummary job={details.job} />
             <JobButtons job={details.job} actions={actions} />
             {details.job.parent !== undefined && (
@@ -72,7 +73,7 @@ export function JobView({ queue, id }: JobRef) {
           {actions.isAllowed && details.job.state === 'failed' && details.events.total > 0 && (
             <RetryForm
               job={details.job}
-              names={details.events.entries.map(({ name }) => name)}
+              events={details.events.entries.filter((entry) => entry.kind === 'call')}
               actions={actions}
             />
           )}

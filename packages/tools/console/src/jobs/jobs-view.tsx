@@ -8,13 +8,13 @@
  */
 import { escapeForDisplay } from '../api/bytes.js';
 import { route } from '../state/route.js';
-import { mayRead } from '../state/session.js';
+import { mayBrowse, mayRead } from '../state/session.js';
 import { EmptyState } from '../ui/text.js';
 import { JobSearch } from './job-search.js';
 import { JobView } from './job-view.js';
 import { JOB_LISTS } from './jobs.js';
 import { PageTitle } from './parts.js';
-import { queuePrefix } from './paths.js';
+import { queuePrefix, QUEUES_PREFIX } from './paths.js';
 import { QueueList } from './queue-list.js';
 import { QueueView } from './queue-view.js';
 
@@ -36,6 +36,13 @@ function SelectedPage() {
       <>
         <PageTitle>Queue {escapeForDisplay(queue)}</PageTitle>
         <EmptyState>Your token has no permission to read {escapeForDisplay(queuePrefix(queue))}.</EmptyState>
+      </>
+    );
+  if (!mayBrowse(QUEUES_PREFIX))
+    return (
+      <>
+        <h1>Jobs</h1>
+        <EmptyState>Your token has no permission to read any queue.</EmptyState>
       </>
     );
   if (idPrefix) return <JobSearch key={`${queue ?? ''}/${idPrefix}`} queue={queue} idPrefix={idPrefix} />;

@@ -115,7 +115,7 @@ export function JobValues({ job }: { readonly job: Job }) {
       <JsonField name="progress" json={job.progress} />
       <JsonField name="result" json={job.result} />
       <JsonField name="resultError" json={job.resultError} />
-      <JsonField name="error" json={job.error} />
+      <JsonField name={job.isCanceled ? 'reason' : 'error'} json={job.error} />
       <JsonField name="postponed" json={job.postponed} />
     </>
   );

@@ -1,7 +1,7 @@
 /** Shows the concurrency limits and the rate limit of a queue, and has the form that changes the concurrency limits. */
 import { useSignal } from '@preact/signals';
 import { Form } from '../ui/controls.js';
-import { count, formatDuration, plural } from '../ui/format.js';
+import { count, formatInterval, plural } from '../ui/format.js';
 import { useWriter } from '../ui/hooks.js';
 import { HelpText } from '../ui/text.js';
 import { type Actions } from './actions.js';
@@ -22,7 +22,7 @@ export function QueueLimits({ queue, actions }: LimitsProps) {
       <HelpText>
         {`Concurrency: ${total}, ${count(concurrency.perGroup)} per group. `}
         Rate limit:{' '}
-        {rateLimit ? `${plural(rateLimit.jobs, 'job')} per ${formatDuration(rateLimit.perMs)}` : 'none'}.
+        {rateLimit ? `${plural(rateLimit.jobs, 'job')} per ${formatInterval(rateLimit.perMs)}` : 'none'}.
       </HelpText>
       {actions.isAllowed && (
         <details onToggle={(event) => (isEditing.value = event.currentTarget.open)}>

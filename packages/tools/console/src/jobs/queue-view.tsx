@@ -4,7 +4,7 @@ import { type Bytes, escapeForDisplay } from '../api/bytes.js';
 import { Command } from '../ui/command.js';
 import { shellQuote } from '../ui/command-text.js';
 import { Button } from '../ui/controls.js';
-import { count, formatDuration } from '../ui/format.js';
+import { count, formatInterval } from '../ui/format.js';
 import { usePolling } from '../ui/polling.js';
 import { useSteadyRows } from '../ui/steady-rows.js';
 import { EmptyState, ErrorMessage } from '../ui/text.js';
@@ -163,7 +163,7 @@ function ScheduleRow({ queue, schedule, actions }: ScheduleRowProps) {
     <li>
       <b>Schedule {name}</b>
       <small class="help">
-        {cron ? escapeForDisplay(`${cron} in ${timeZone}`) : `every ${formatDuration(everyMs)}`}, next run{' '}
+        {cron ? escapeForDisplay(`${cron} in ${timeZone}`) : `every ${formatInterval(everyMs)}`}, next run{' '}
         {nextMs ? <Time ms={nextMs} /> : 'not scheduled'}
       </small>
       <ActionButton

@@ -27,7 +27,9 @@ export function SignalForm({ job, pendingWaits, actions }: SignalFormProps) {
   const send = async (): Promise<void> => {
     const json = data.value.trim() || 'null';
     // The HTTP API takes a body that is not JSON as a string, so a typo would reach the job unnoticed.
-    dataError.value = syntaxErrorOf(json);
+    dataError.value = job.isCanceled
+      ? 'The signal was not sent, because the job was canceled, and will not receive it.'
+      : syntaxErrorOf(json);
     if (dataError.value !== '') return;
     const signal = bytesOf(name.value);
     await actions.run(`The signal ${escapeForDisplay(signal)} was sent.`, async () => {

@@ -4,14 +4,36 @@
  */
 import { computed, signal } from '@preact/signals';
 import { type Bytes, percentEncode } from '../api/bytes.js';
+import { persistedSignal } from '../ui/persisted-signal.js';
 
 const hash = signal(location.hash);
+const user = persistedSignal('kvd-user', true);
 /** True once the user has navigated since the page was loaded. */
 export const hasNavigated = signal(false);
 addEventListener('hashchange', () => {
   hasNavigated.value = true;
-  hash.value = location.hash;
+  claimHistoryEntry();
 });
+// The browser may keep a whole page in memory for its Back button, with all that the page has shown.
+addEventListener('pageshow', ({ persisted }) => persisted && location.reload());
+claimHistoryEntry();
+
+/**
+ * A page cannot delete the entries of the tab's history, and their URLs have the names of keys and the texts of searches. So each entry
+ * names its user, and loses its query when somebody else gets there.
+ */
+function claimHistoryEntry(): void {
+  const { owner = '' } = (history.state ?? {}) as { readonly owner?: string };
+  const isForeign = owner !== '' && owner !== user.peek();
+  history.replaceState({ owner: user.peek() }, '', isForeign ? location.hash.split('?')[0] : undefined);
+  hash.value = location.hash;
+}
+
+/** `name` is that of the token in use, or empty if there is none. */
+export function setHistoryUser(name: string): void {
+  user.value = name;
+  claimHistoryEntry();
+}
 
 export interface Route {
   readonly view: string;

@@ -21,6 +21,7 @@ import type { AuthInfo, RangeFields } from '../api/types.js';
 import { discardAllDrafts } from '../data/drafts.js';
 import { readStatus } from './endpoint-status.js';
 import { failOverTo } from './failover.js';
+import { setHistoryUser } from './route.js';
 import { savedMembership } from './saved-membership.js';
 import { isInSpan, type KeyRange, type KeySpan, spanOf, spansWithin } from './key-range.js';
 
@@ -154,6 +155,7 @@ let user: { readonly token: string; readonly name: string | undefined } | null =
 function enter(auth: AuthInfo, problem: string): void {
   const isSameUser =
     user === null || user.token === token.value || (auth.name !== undefined && auth.name === user.name);
+  if (auth.name !== undefined) setHistoryUser(auth.name);
   if (!isSameUser) return forgetUser();
   user = { token: token.value, name: auth.name ?? user?.name };
   session.value = { phase: 'in', auth, problem };
@@ -204,5 +206,6 @@ export async function logIn(value: string): Promise<void> {
 
 export function logOut(): void {
   token.value = '';
+  setHistoryUser('');
   forgetUser();
 }

@@ -1,6 +1,7 @@
 /** Form controls: button, text field, select and form. */
 import type { Signal } from '@preact/signals';
 import type { ComponentProps } from 'preact';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 
 /** A button that does not submit its form. */
 export function Button(props: ComponentProps<'button'>) {
@@ -9,8 +10,14 @@ export function Button(props: ComponentProps<'button'>) {
 
 /** A text input with two-way binding to a signal. */
 export function TextField({ text, ...props }: { readonly text: Signal<string> } & ComponentProps<'input'>) {
+  const field = useRef<HTMLInputElement>(null);
+  // A browser heeds `autofocus` only while the page loads.
+  useLayoutEffect(() => {
+    if (props.autofocus) field.current?.focus();
+  }, []);
   return (
     <input
+      ref={field}
       type="text"
       {...props}
       value={text.value}

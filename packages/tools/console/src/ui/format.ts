@@ -32,6 +32,24 @@ export function formatDuration(ms: number): string {
   return `${Math.round(seconds / 86_400)} days`;
 }
 
+const INTERVAL_UNITS = [
+  [86_400_000, 'day', 'days'],
+  [3_600_000, 'h', 'h'],
+  [60_000, 'min', 'min'],
+] as const;
+
+/** Formats a configured interval, without rounding it: `0.25 s`, `150 s`, `2 h 30 min`, `1 day`. */
+export function formatInterval(ms: number): string {
+  if (ms < 600_000 && (ms === 0 || ms % 60_000 !== 0)) return `${ms / 1000} s`;
+  const parts: string[] = [];
+  let restMs = ms;
+  for (const [unitMs, one, many] of INTERVAL_UNITS) {
+    if (restMs >= unitMs) parts.push(plural(Math.floor(restMs / unitMs), one, many));
+    restMs %= unitMs;
+  }
+  return [...parts, ...(restMs > 0 ? [`${restMs / 1000} s`] : [])].join(' ');
+}
+
 /** A timestamp below this (the year 1973) comes from the simulator, whose virtual clocks begin at 0. */
 const VIRTUAL_TIME_MAX_MS = 1e11;
 
