@@ -344,6 +344,8 @@ t.test('actions in the console', { skip: NO_BROWSER }, async (t) => {
       await page.getByText('+ a secret draft').waitFor();
       await depart(page);
       await logIn(guest);
+      t.notMatch(page.url(), 'note', `no name of a key after ${how}`);
+      await page.goto(`http://${address}/#/data?at=shared/&key=shared/note`);
       await click(page, 'Edit');
       t.equal(
         await page.getByLabel('Value', { exact: true }).inputValue(),
