@@ -1,5 +1,4 @@
 /** Gives the jobs that a handler adds in a transaction the same ids and idempotency keys if a restore has it add them again (rule J19). */
-import { supports } from '../capabilities.js';
 import { withAllOptions } from './enqueue.js';
 import type { TxnOperation } from './operations.js';
 
@@ -7,9 +6,7 @@ import type { TxnOperation } from './operations.js';
 export function withJobIdentities(
   operations: readonly TxnOperation[],
   key: () => string,
-  clusterVersion: number,
 ): readonly TxnOperation[] {
-  if (!supports(clusterVersion, 'clean-cancellation')) return operations;
   return operations.map((operation, index) =>
     operation.type === 'enqueue'
       ? { ...withAllOptions(operation), named: operation.named ?? {}, identity: `${key()}/${index}` }

@@ -19,7 +19,7 @@ const numbering = fields({
 /** A slot in which at least one command was applied. All but `outcomes` follows from the log alone. */
 export type AppliedSlot = Decoded<typeof numbering> & { readonly outcomes: readonly OutcomeRun[] };
 
-/** A record without outcomes lacks that field, and so has the format from before the capability `recorded-outcomes`. */
+/** A record without outcomes lacks that field, and so has the format of the releases before 0.10.0. */
 export const slotCodec = codec<AppliedSlot>(
   (out, applied) => {
     const hasOutcomes = applied.outcomes.length > 0;

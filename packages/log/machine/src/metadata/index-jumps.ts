@@ -29,7 +29,7 @@ export const jumpsCodec = list('jumps', JUMPS_MAX, jumpCodec);
 export class IndexJumps {
   /** In ascending order. */
   all: readonly Decoded<typeof jumpCodec>[] = [];
-  /** The last index of the latest replay with `skip` that has led to this state, or 0. Requires the capability `rewritten-indexes`. */
+  /** The last index of the latest replay with `skip` that has led to this state, or 0. */
   rewrittenThrough = 0;
 
   /** A jump that no command has followed is extended. */

@@ -162,7 +162,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   return { index: head.index, configuration: latestOf(configurations) };
 }
 
-/** If the cluster version is too low for the jumps, `upgrade` is the value that raises it in the slot after `lastSlot`. */
+/** The jumps need the minimum cluster version. If the cluster is below that, `upgrade` is the value that raises it in the slot after `lastSlot`. */
 function atMinimumVersion(
   configurations: readonly ConfigurationAt[],
   lastSlot: Slot,

@@ -30,7 +30,6 @@ import {
   type QueueOptions,
   POSTPONEMENT_RECORD,
   type StoredJob,
-  supports,
   type TxnOperation,
   waitKey,
   writeJson,
@@ -65,8 +64,6 @@ export interface WorkerContext {
   readonly keys: QueueKeys;
   /** The worker's registration with the queue. Its signal aborts all retries. */
   readonly session: WorkerSession;
-  /** A lower bound of the cluster version. It may increase while a job runs. */
-  readonly clusterVersion: number;
   readonly versionCache: ClusterVersionCache;
   /** The options of the worker's queue. Its `keepMs` applies to the jobs that have none of their own. */
   readonly defaults: QueueOptions;
@@ -243,10 +240,7 @@ export class Dispatch {
     const completion = attemptEnd.complete(reference, result, context.defaults.keepMs, resultError);
     const end = ifSignalsRead ? { ...completion, ifSignalsRead, required: true } : completion;
     const key = (): string => idempotencyKeyOf(reference, this.record, FINISH_STEP);
-    const { results, changed } = await this.transition(
-      end,
-      withJobIdentities(operations, key, context.clusterVersion),
-    );
+    const { results, changed } = await this.transition(end, withJobIdentities(operations, key));
     const { queue, id } = reference;
     const hasSuccessor = operations.some(
       (each) => each.type === 'enqueue' && each.queue === queue && each.id === id,
@@ -271,13 +265,12 @@ export class Dispatch {
     isCanceled = false,
   ): Promise<boolean> {
     if (await this.waitForTransition()) return false;
-    const marksCanceled = isCanceled && supports(this.context.clusterVersion, 'clean-cancellation');
     const report = errorReport(error);
     const cause = this.notes.hasParent ? causeJsonOf(error) : '';
     const { changed } = await failWithinQuota(report, (text) => {
       const isWhole = text === report;
       const end = attemptEnd.fail(this.reference, text, isPermanent, isWhole ? cause : '');
-      return this.transitionWith(isWhole ? operations : [], marksCanceled ? { ...end, isCanceled } : end);
+      return this.transitionWith(isWhole ? operations : [], isCanceled ? { ...end, isCanceled } : end);
     });
     return changed.state === 'failed';
   }

@@ -337,16 +337,13 @@ export class Worker<Data = unknown> {
 
   /** Builds the context that all jobs of one session share. */
   private contextOf(session: WorkerSession): WorkerContext {
-    const { kv, versionCache } = this.queue;
+    const { kv } = this.queue;
     return {
       ...this.queue,
       session,
       completions: new TransactionBatcher(kv, () => session.signal),
       missingCalls: new MissingCalls(),
       warnOnce: this.warnOnce,
-      get clusterVersion(): number {
-        return versionCache.known;
-      },
     };
   }
 

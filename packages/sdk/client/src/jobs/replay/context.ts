@@ -84,8 +84,6 @@ export interface CallContext {
   readonly dispatchedMs: number;
   /** True if an earlier run may have been interrupted in the middle of a step. */
   readonly wasInterrupted: boolean;
-  /** A lower bound. */
-  readonly clusterVersion: number;
   /** True while the handler reacts to its start or to an outcome, as opposed to a timer or I/O of its own. */
   readonly isReacting: boolean;
   /** True once the handler has been given up. What it does then must not change the job. */

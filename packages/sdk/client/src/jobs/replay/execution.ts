@@ -112,10 +112,6 @@ export class Execution implements TurnContext {
     return this.host.dispatch.assigned.startMs;
   }
 
-  get clusterVersion(): number {
-    return this.host.dispatch.context.clusterVersion;
-  }
-
   get wasInterrupted(): boolean {
     return this.attempt > 1 || hasLostWorker(this.host.dispatch.assigned);
   }

@@ -356,7 +356,7 @@ export class Steps {
   }
 
   private identified(id: string, operations: readonly TxnOperation[]): readonly TxnOperation[] {
-    return withJobIdentities(operations, () => this.idempotencyKeyOf(id), this.context.clusterVersion);
+    return withJobIdentities(operations, () => this.idempotencyKeyOf(id));
   }
 
   /** Returns undefined if the job has ended, or fails because the result is not JSON. */
