@@ -143,7 +143,7 @@ test('a machine with upgrade(), or with a table that cannot work, is refused', a
     });
   const withData = Object.assign(new Counter(), { migrations: new Map([['vm', 2]]), upgrade: 'gold' });
   t.equal(
-    await (await open(withData)).submit(1, PATIENT),
+    await (await open(withData as Counter)).submit(1, PATIENT),
     1,
     'a machine without versions may have data under these names',
   );

@@ -9,7 +9,6 @@ import {
   journalPrefix,
   JOURNALS_MAX,
   type JournalsPage,
-  NO_ORIGIN,
   NO_QUOTA,
   versionOf,
   type TxnOperation,
