@@ -71,7 +71,15 @@ export class ExampleCluster {
     this.#agent = new (tls === undefined ? http : https).Agent({ keepAlive: true });
   }
 
-  static async start(
+  static async start(...args: Parameters<typeof ExampleCluster.create>): Promise<ExampleCluster> {
+    const cluster = await ExampleCluster.create(...args);
+    await cluster.start(1, 2, 3);
+    await cluster.untilVoting();
+    return cluster;
+  }
+
+  /** No replica runs yet. */
+  static async create(
     t: Test,
     program: string,
     flags: readonly string[],
@@ -82,8 +90,6 @@ export class ExampleCluster {
       cluster.isClosed = true;
       return cluster.kill(...cluster.running);
     });
-    await cluster.start(1, 2, 3);
-    await cluster.untilVoting();
     return cluster;
   }
 

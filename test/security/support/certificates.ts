@@ -53,6 +53,8 @@ export class TestAuthority {
       '30',
       '-subj',
       `/CN=${name}`,
+      '-addext',
+      'keyUsage=critical,keyCertSign,cRLSign',
       ...signed,
     );
   }
