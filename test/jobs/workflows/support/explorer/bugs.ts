@@ -31,6 +31,7 @@ export const EXPLORER_BUGS: readonly ExplorerBug[] = [
   {
     name: 'a failed child expires while its parent can be retried',
     rule: 4,
+    scope: 'a step and then a child',
     plant: () =>
       wrap(QueueIndex.prototype, 'refreshRetention', (refresh, queue) => (id) => {
         const restore = wrap(queue.waits, 'linkOf', () => () => undefined);
@@ -52,6 +53,7 @@ export const EXPLORER_BUGS: readonly ExplorerBug[] = [
   {
     name: 'a retry does not take over the id of its own child',
     rule: 3,
+    scope: 'a child and then a step',
     plant: () => wrap(JobOperations.prototype, 'enqueue', (enqueue) => (operation) => enqueue(operation)),
   },
 ];

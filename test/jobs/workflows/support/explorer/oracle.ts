@@ -8,7 +8,7 @@
  *    deadline had decided when the job was dispatched. No signal has to be sent twice.
  * 3. A tree is repaired from its root. `retryAll()` runs no child whose parent has received its failure, except to compensate. A retry is
  *    refused if and only if it cannot help, and the retries that the refusals recommend complete the job. A deployment alone fails no job.
- * 4. An effect happens under one idempotency key, and a transaction commits once, unless a `from` names its success or `undone` its failure. A job that has undone nothing
+ * 4. An effect happens under one idempotency key, and a transaction commits once, unless a `from` names its success. A job that has undone nothing
  *    needs no `from`, and no job completes with a step that it has undone.
  */
 import type { JobHistoryEvent, RetryOptions } from '@kvd/client';
@@ -293,13 +293,12 @@ export class Oracle {
 
   /** `forgotten` are the outcomes that a `from` has forgotten. */
   onRetried(job: ObservedJob, forgotten: readonly JobHistoryEvent[] = [], options: RetryOptions = {}): void {
-    const { undone = [], standing = [] } = options;
+    const { standing = [] } = options;
     // A child that is still pending would have had its outcome later.
     const repeated = [
       ...forgotten
         .filter(({ name, outcome }) => outcome === 'done' && !standing.includes(name))
         .map(({ name }) => baseNameOf(name)),
-      ...undone,
       ...this.jobs.all
         .filter(({ parent, isAwaited }) => forgotten.length > 0 && parent === job && isAwaited)
         .map(({ path }) => path),

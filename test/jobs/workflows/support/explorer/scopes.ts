@@ -33,6 +33,7 @@ const NESTED_POOLS = fork('all', fork('all', STEP, STEP), fork('sequence', STEP,
 
 export const SMALL_SCOPES: readonly Scope[] = [
   scope('a step and then a child', [fork('sequence', STEP, CHILD)], upTo(2, { intervention: 1, order: 0 })),
+  scope('a child and then a step', [fork('sequence', CHILD, STEP)], FAILURE_AND_EVENT),
   scope('one call', programsOf(FULL_GRAMMAR, 1), upTo(2)),
   scope('a step', [STEP], upTo(3, { failure: 0 })),
   scope('an interruptible step', [{ type: 'step', interruptible: true }], upTo(2)),
