@@ -2,6 +2,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { connectLog } from '@kvd/client';
 import { freePorts } from '@kvd/processes';
 import t from 'tap';
@@ -31,6 +32,17 @@ const runs = (): number => printed.join('').split('run').length - 1;
 t.test('an asynchronous query runs once, although it takes most of its timeout', async (t) => {
   t.equal(await client.query('waiting', 4_500, { timeoutMs: 8_000 }), 4_500);
   t.equal(runs(), 1);
+});
+
+t.test('a steady stream of slow queries stays at its replica', async (t) => {
+  const earlier = [...printed];
+  const calls = [];
+  for (let i = 0; i < 12; i++) {
+    calls.push(client.query('waiting', 2_500));
+    await sleep(200);
+  }
+  await Promise.all(calls);
+  t.equal(printed.filter((text, at) => text !== earlier[at]).length, 1);
 });
 
 t.test('a query that blocks its replica runs once, while commands go on at the others', async (t) => {

@@ -82,6 +82,8 @@ t.test(
     const tunnel = new EndpointList(['tunnel:1'], () => 0);
     tunnel.recordSuccess('tunnel:1', true);
     tunnel.updateMembers(welcome(1, [1, 'a:1'], [2, 'b:1'], [3, 'c:1']));
+    t.same(tunnel.indirectEndpoints(), ['tunnel:1']);
+    t.same(setUp().indirectEndpoints(), []);
     for (const ms of [0, 20_000])
       for (const address of ['a:1', 'b:1', 'c:1']) tunnel.recordFailure(address, ms, foreign);
     t.equal(tunnel.isClusterReplaced(20_000), false, 'these addresses were only learned');

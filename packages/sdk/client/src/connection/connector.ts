@@ -367,6 +367,10 @@ export class Connector<Link extends ReplicaLink = ReplicaLink> {
 
   /** Starts connecting to one more address, unless too many attempts are in progress or the latest is too recent. */
   private dialNext(nowMs: number): void {
+    // From behind a load balancer, the members' addresses may all time out, so it does not wait for them.
+    for (const address of this.endpointList.indirectEndpoints())
+      if (!this.hasLinkTo(address) && this.endpointList.mayTry(address, nowMs))
+        this.open(address, 'any', nowMs);
     let latestDialMs = Number.NEGATIVE_INFINITY;
     let dialsInProgress = 0;
     for (const link of this.links) {

@@ -138,6 +138,14 @@ export class EndpointList {
     return best;
   }
 
+  /** The endpoints at which the cluster has responded although no member advertises them, such as a load balancer's. */
+  indirectEndpoints(): string[] {
+    const members = this.memberAddresses();
+    return this.endpoints.filter(
+      (address) => this.confirmedAddresses.has(address) && !members.includes(address),
+    );
+  }
+
   mayTry(address: string, nowMs: number): boolean {
     return (this.healthByAddress.get(address)?.avoidUntilMs ?? 0) <= nowMs;
   }

@@ -223,7 +223,7 @@ export abstract class ReplicaLink<Socket extends LinkSocket = LinkSocket> implem
     }
     if (nowMs - this.lastReceivedMs < silenceMs) return true;
     this.pingSentMs = nowMs;
-    this.sendLivenessPing(nextRequestId, nowMs);
+    this.sendLivenessPing(nextRequestId);
     return true;
   }
 
@@ -244,5 +244,5 @@ export abstract class ReplicaLink<Socket extends LinkSocket = LinkSocket> implem
   protected abstract get idleSilenceMs(): number;
 
   /** Sends something that a live replica answers at once, even without a quorum. */
-  protected abstract sendLivenessPing(nextRequestId: () => number, nowMs: number): void;
+  protected abstract sendLivenessPing(nextRequestId: () => number): void;
 }

@@ -1,7 +1,7 @@
 /** A link to one replica of a log, with its outstanding requests. */
 import type { Capability } from '@kvd/protocol';
 import { type ClientRequest, type ClientResponse, STATUS_QUERY } from '@kvd/protocol/machine';
-import { ReplicaLink } from '../connection/replica-link.js';
+import { ReplicaLink, SILENT_MS } from '../connection/replica-link.js';
 import type { Exchange, QueryChannel } from '../core/log-call.js';
 import type { LogSocket } from './log-socket.js';
 
@@ -17,7 +17,8 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
   private lastRequestId = 0;
   /** True if the last response was a refusal. A retry then does not restart the time without progress. */
   private isRefusing = false;
-  private isProbing = false;
+  /** Infinity while a probe is outstanding. */
+  private nextProbeMs = 0;
   /** The request ids of the queries that the replica has not answered. */
   private readonly queries = new Set<number>();
   /** For each query of the application, how many pings were sent before it. */
@@ -99,16 +100,25 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
     return Number.POSITIVE_INFINITY;
   }
 
-  protected sendLivenessPing(_nextRequestId: () => number, nowMs: number): void {
+  protected sendLivenessPing(): void {
     this.ping();
-    if (this.isProbing || !this.mayBeBusy) return;
-    // A replica that still serves reads is making progress, however long an asynchronous query takes.
-    this.isProbing = true;
+  }
+
+  override checkLiveness(nowMs: number, nextRequestId: () => number): boolean {
+    const isDue = nowMs >= Math.max(this.nextProbeMs, this.lastProgressMs + SILENT_MS);
+    if (isDue && !this.isUnresponsive && this.mayBeBusy) this.probe(nowMs);
+    return super.checkLiveness(nowMs, nextRequestId);
+  }
+
+  /** A replica that still serves reads is making progress, however long an asynchronous query takes. */
+  private probe(nowMs: number): void {
+    this.nextProbeMs = Number.POSITIVE_INFINITY;
+    const onLost = (atMs: number): void => void (this.nextProbeMs = atMs + SILENT_MS);
     const onResponse = ({ type }: ClientResponse, atMs: number): boolean => {
       if (type === 'outcomes') this.lastProgressMs = atMs;
-      this.isProbing = false;
+      onLost(atMs);
       return true;
     };
-    this.request(STATUS_REQUEST, { onResponse, onLost: () => (this.isProbing = false) }, nowMs);
+    this.request(STATUS_REQUEST, { onResponse, onLost }, nowMs);
   }
 }

@@ -61,7 +61,7 @@ const TOKEN_SETTINGS = {
   erase: arrayOf(string(), 'The prefixes that the token may erase. Responses list them in `ranges`.'),
   allKeys: arrayOf(
     ACCESS,
-    'The kinds of access that the token has to every key. An empty prefix, or a range with two empty ends, is refused. Responses show this permission as one.',
+    'The kinds of access that the token has to every key. An empty prefix, or a range with two empty ends, is refused. Responses show this permission as an empty prefix.',
   ),
   ends: integer('When the token expires, in ms since 1970. 0: never.'),
 };
