@@ -67,14 +67,22 @@ t.test(
 t.test('the session with the most bytes loses its results, and still knows its calls', async (t) => {
   const sessions = new ClientSessions(10, 10_000);
   const [modest, greedy] = [open(sessions, 'a'), open(sessions, 'b')];
-  apply(sessions, greedy, 1, 9_500);
   apply(sessions, modest, 1, 500);
+  apply(sessions, greedy, 1, 9_500);
   t.match(greedy, { last: 1, forgottenThrough: 1, resultBytes: 0, hasEnded: false });
   t.equal(modest.resultOf(1)?.outcome.length, 500);
   apply(sessions, modest, 2, 1, 1);
   t.equal(modest.resultOf(1), undefined, 'an acknowledgment frees a result');
   sessions.expire(11, 10);
   t.strictSame([sessions.size, sessions.resultBytes], [0, 0]);
+});
+
+t.test('abandoned results make way before larger ones', async (t) => {
+  const sessions = new ClientSessions(10, 10_000);
+  const [gone, live] = [open(sessions, 'a'), open(sessions, 'b', 60_000)];
+  sessions.addResult(gone, 1, new Uint8Array(500));
+  sessions.addResult(live, 1, new Uint8Array(9_500));
+  t.strictSame([gone.results.length, live.results.length], [0, 1]);
 });
 
 t.test('a snapshot keeps the sessions, their order and their results', async (t) => {

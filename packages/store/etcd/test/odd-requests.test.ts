@@ -43,8 +43,9 @@ t.test('JSON with long numbers is parsed in linear time', async (t) => {
   t.ok(process.cpuUsage(before).user < 3e6, 'it took minutes when it was quadratic');
 });
 
-t.test('a long number is exact, however deep the rest of the JSON is', async (t) => {
-  const deep = `${'['.repeat(50_000)}${']'.repeat(50_000)}`;
+t.test('a long number is exact, in JSON of any depth that etcd takes', async (t) => {
+  const deep = `${'['.repeat(9_999)}${']'.repeat(9_999)}`;
+  t.throws(() => messagesIn(`{"unknown":[${deep}]}`), { message: /more than 10000 levels/ });
   const [message] = messagesIn(`{"ID":9223372036854775807,"unknown":${deep}}`);
   t.equal((message as { readonly ID: unknown }).ID, 2n ** 63n - 1n);
 });

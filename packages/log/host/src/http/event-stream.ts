@@ -37,7 +37,7 @@ export class EventStream {
     this.#response.writeHead(200, { ...EVENT_STREAM_HEADERS, ...headers });
   }
 
-  /** Returns false if the writer should wait for drained(). */
+  /** Returns false if the writer should wait until the response has drained. */
   write(text: string): boolean {
     const mayContinue = this.#response.write(text, this.#count);
     this.#count();

@@ -77,7 +77,9 @@ export function readBody(
     const onEnd = (): void => {
       if (isSettled) return;
       isSettled = true;
-      transfer.close();
+      // The handler keeps the body until it has responded.
+      if (length > FREE_BYTES && !response.destroyed) response.once('close', () => transfer.close());
+      else transfer.close();
       resolve(length === body.length ? body : Buffer.from(body.subarray(0, length)));
       body = NO_BYTES;
     };

@@ -99,7 +99,7 @@ export class PageCursor<Item> {
       this.closed.signal.throwIfAborted();
       const [item, bytes] = source.encode(value);
       // The iteration also keeps the part of the file that the value is from.
-      if (!this.transfer.tryAdd(2 * bytes)) throw noRoomError();
+      if (!this.transfer.tryAdd(2 * bytes)) await this.awaitRoom(source, 2 * bytes);
       this.items.push(item);
       this.bytes += bytes;
       const isFull = this.bytes >= PAGE_BYTES_MAX || this.items.length === PAGE_ENTRIES_MAX;
@@ -108,6 +108,11 @@ export class PageCursor<Item> {
       if (isFull && !this.closed.signal.aborted)
         await new Promise<void>((resolve) => (this.onTaken = resolve));
     }
+  }
+
+  /** A reader that can resume lets go of what it has read. A copy of the state would have to begin again, so it waits. */
+  private async awaitRoom({ guard }: CursorSource<Item, unknown>, bytes: number): Promise<void> {
+    if (guard !== 'snapshot' || !(await this.transfer.waitToAdd(bytes))) throw noRoomError();
   }
 
   private async confirmQuorum(): Promise<void> {

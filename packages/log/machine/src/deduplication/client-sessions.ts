@@ -13,7 +13,8 @@
  *   refused, unless its caller holds so few that it may use the reserve (capacity-reserve.ts).
  * Why: a caller that opens many sessions could otherwise end those of all others, and clients that crash could lock them out.
  *
- * Rule C9: a client that is connected to this replica loses results only if no other session has any. Then the largest session does.
+ * Rule C9: a client that is connected to this replica loses results only if no other session has any. Abandoned results go first,
+ *   and then those of the largest session.
  * Why: a client that exits without close() never acknowledges its last results. Each replica may decide differently (C2).
  */
 import {
@@ -36,6 +37,8 @@ export const CLIENT_SESSIONS_MAX = 10_000;
 const EVICTION_IDLE_MS = 60_000;
 /** Above this, a session loses its results (C9). */
 export const CLIENT_RESULT_BYTES_MAX = 256 * 1024 * 1024;
+/** A live client acknowledges its results much sooner. */
+const ABANDONED_MS = 10_000;
 /** About what a result takes in memory besides its bytes. */
 const RESULT_OVERHEAD_BYTES = 200;
 
@@ -181,9 +184,13 @@ export class ClientSessions {
     session.results.push({ sequence, outcome: new Uint8Array(outcome) });
     this.count(session, RESULT_OVERHEAD_BYTES + outcome.length);
     while (this.resultBytes > this.resultBytesMax) {
+      const holders = [...this.byKey.values().filter(({ resultBytes }) => resultBytes > 0)];
+      const elsewhere = holders.filter(({ isConnected }) => !isConnected);
       const victim =
-        this.byKey.values().find((each) => each.resultBytes > 0 && !each.isConnected) ??
-        this.byKey.values().reduce((a, b) => (b.resultBytes > a.resultBytes ? b : a));
+        elsewhere.find(({ usedMs }) => session.usedMs - usedMs > ABANDONED_MS) ??
+        (elsewhere.length > 0 ? elsewhere : holders).reduce((a, b) =>
+          b.resultBytes > a.resultBytes ? b : a,
+        );
       this.forget(victim, victim.results.at(-1)?.sequence ?? 0);
     }
   }

@@ -1,6 +1,6 @@
 /** route() finds the declaration of a request's route, authorizes the request, parses it and calls its handler. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { type HttpResponse, readBody, sendResponse } from '@kvd/host';
+import { type HttpResponse, noRoomError, readBody, sendResponse } from '@kvd/host';
 import {
   ADMIN,
   ANY_TOKEN,
@@ -87,6 +87,8 @@ export async function route(
       const body = selected.body.parse(rawBody, request.headers['content-type'] ?? '', input.query);
       input = { ...input, rawBody, body };
     }
+    // The result of a transaction may be large, and cannot be refused once it has run.
+    if (path === '/v1/txn' && !targets.transfers.output.hasRoomFor(token, 0)) throw noRoomError();
     const call = new HttpCall(exchange, targets.requesters.forToken(token), input);
     if (hasTime(call.query)) await resolveTimesToRevisions(call);
     const httpResponse = await selected.handler(call, targets);

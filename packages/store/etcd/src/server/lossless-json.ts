@@ -1,4 +1,8 @@
 /** A lossless JSON parser. Integers that JavaScript would round become bigints, as protobuf integers have 64 bits. */
+import { isNestedDeeperThan } from '@kvd/store-protocol';
+
+/** As in etcd. */
+const DEPTH_MAX = 10_000;
 
 /** Finds numbers that may be too long. Most documents have none, and go to JSON.parse() as they are. */
 const LONG_NUMBER = /[\s:[,]-?\d{16}/;
@@ -13,6 +17,7 @@ const MARKED = /^\0-?\d{1,20}$/;
 
 /** @throws SyntaxError */
 export function parseExactJson(text: string): unknown {
+  if (isNestedDeeperThan(DEPTH_MAX, text)) throw new SyntaxError(`more than ${DEPTH_MAX} levels of nesting`);
   // Parsed first in any case: on a string that is never closed, STRINGS_AND_NUMBERS takes quadratic time.
   const json: unknown = JSON.parse(text);
   if (!LONG_NUMBER.test(text)) return json;

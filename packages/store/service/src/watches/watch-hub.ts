@@ -419,7 +419,7 @@ export class WatchHub {
     const [first] = changes;
     if (first !== undefined) watcher.position = { revision: first.revision, index: first.index };
     for (const chunk of chunks) {
-      if (watcher.client.isCongested) {
+      if (!watcher.client.mayTake(chunk.bytes)) {
         this.stall(watcher);
         return false;
       }

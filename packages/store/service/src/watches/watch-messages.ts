@@ -27,6 +27,8 @@ export type EventsMessage = Extract<WatchMessage, { type: 'events' }>;
 export interface EventChunk {
   readonly message: EventsMessage;
   readonly next: HistoryPosition;
+  /** The size of its events. */
+  readonly bytes: number;
 }
 
 /** The properties of a watcher that decide what its next message looks like. */
@@ -57,7 +59,11 @@ export function chunksOf(
   const finishChunk = (revision: Revision, next: HistoryPosition): void => {
     // `more` tells the client that this revision continues in the next message.
     const more = next.revision === revision;
-    chunks.push({ message: { type: 'events', previous: revisionBeforeChunk, revision, more, events }, next });
+    chunks.push({
+      bytes,
+      message: { type: 'events', previous: revisionBeforeChunk, revision, more, events },
+      next,
+    });
     revisionBeforeChunk = revision;
     events = [];
     bytes = 0;

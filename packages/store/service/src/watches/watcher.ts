@@ -25,6 +25,8 @@ export class WatchClient {
   private starting: Watcher[] = [];
   /** For how many ticks the client has not been drained while some of its watchers were stalled. */
   congestedTicks = 0;
+  /** The size of the events for which the sink has last had no room, or 0. */
+  private wantedBytes = 0;
 
   constructor(readonly sink: WatchSink) {}
 
@@ -53,8 +55,16 @@ export class WatchClient {
     return this.sink.bufferedBytes <= DRAINED_BYTES && !this.lacksRoom;
   }
 
+  /** If it returns false, the client is congested until there is room for that many bytes. */
+  mayTake(bytes: number): boolean {
+    this.wantedBytes = bytes;
+    if (this.isCongested) return false;
+    this.wantedBytes = 0;
+    return true;
+  }
+
   private get lacksRoom(): boolean {
-    return this.sink.hasRoomFor?.(BUFFERED_BYTES_MAX) === false;
+    return this.sink.hasRoomFor?.(this.wantedBytes) === false;
   }
 }
 
