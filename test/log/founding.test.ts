@@ -1,6 +1,7 @@
 /** A cluster has one initial state, whatever its founders begin with. */
 import { rmSync } from 'node:fs';
 import type * as library from '@kvd/log-library';
+import { replayLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { PREVIOUS_RELEASE, releasedLogLibrary } from '../support/released.js';
 import { Counter, logCluster, PATIENT } from './support/counter-logs.js';
@@ -10,7 +11,7 @@ const seeded = (total: number) => Object.assign(new Counter(), { state: { total,
 for (const [seeds, expected, restores] of [
   [[7, 7, 7], 7, [0, 0, 0]],
   [[0, 7, 7], 7, [1, 0, 0]],
-  [[5, 6, 7], 5, [0, 1, 1]],
+  [[0, 600, 700], 600, [1, 0, 1]],
 ] as const)
   test(`founders that begin with ${seeds.join(', ')} all serve ${expected}, also after a restart`, async (t) => {
     const { openThree, closeAll } = await logCluster(t, 3);
@@ -28,6 +29,37 @@ for (const [seeds, expected, restores] of [
       await closeAll();
     }
   });
+
+test('an empty founder that answers first does not replace the state of slow ones', async (t) => {
+  const { openThree } = await logCluster(t, 3);
+  const { promise: isReleased, resolve: release } = Promise.withResolvers<void>();
+  const slow = () => {
+    const machine = seeded(700);
+    const chunks = machine.snapshot();
+    async function* later() {
+      await isReleased;
+      yield* chunks;
+    }
+    return Object.assign(machine, { snapshot: () => later() as never });
+  };
+  const [first] = await openThree((id) => (id === 1 ? seeded(0) : slow()));
+  await t.rejects(
+    first.read(() => undefined, { timeoutMs: 4_000 }),
+    { code: 'KVD_TIMEOUT' },
+  );
+  release();
+  t.equal(await first.submit(1, PATIENT), 701);
+});
+
+test('a replay from the start begins with the saved initial state', async (t) => {
+  const { open, dataOf } = await logCluster(t, 1);
+  const log = await open(seeded(700));
+  await log.submit(1, PATIENT);
+  await log.close();
+  const machine = new Counter();
+  await replayLog({ data: dataOf(1), machine });
+  t.equal(machine.state.total, 701);
+});
 
 test('the first command outlives the only founder that began with the chosen state', async (t) => {
   const { openThree } = await logCluster(t, 3);

@@ -422,7 +422,7 @@ test('a recovery leaves a hole for damaged history, and keeps the rest', async (
   t.strictSame(await historyOf(await open()), allBut(50));
 });
 
-test('a recovered log is replayed from its start, and a new member that does so has the same state', async (t) => {
+test('a recovered log is replayed from its start, and a new member gets its state and history', async (t) => {
   const events: string[] = [];
   const { closeAll, dataOf, optionsOf } = await filled(t, 3);
   await closeAll();
@@ -449,7 +449,7 @@ test('a recovered log is replayed from its start, and a new member that does so 
   const again = await openLog({ data: dataOf(2), listen: second, machine: new Texts(), ...settings });
   await again.read(() => undefined, PATIENT);
   t.strictSame(await commandsOf(again), [...ALL, 'later']);
-  t.notMatch(events.join(), /state-diverged|state-contested|snapshot-installed/);
+  t.notMatch(events.join(), /state-diverged|state-contested/);
   await Promise.all([again.close(), survivor.close()]);
 });
 

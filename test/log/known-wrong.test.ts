@@ -126,3 +126,25 @@ test('a database that changed rules have rebuilt is refused at every start, unti
   await t.rejects(open(new HashedAccount({ fee: 10 }, storage)), CHANGED);
   t.equal(await (await open(new HashedAccount({}, storage))).submit(1, PATIENT), 501);
 });
+
+test('databases whose replay has contradicted an outcome are rebuilt when the old rules are back', async (t) => {
+  const { open, openThree, closeAll } = await logCluster(t, 3);
+  const logs = await openThree(() => new Account({ refused: 9 }, newStorage()));
+  await t.rejects(logs[0].submit(9, PATIENT), { code: 'KVD_REJECTED' });
+  for (const log of logs) await log.submit(1, PATIENT);
+  await closeAll();
+  const storages = [newStorage(), newStorage(), newStorage()];
+  for (const id of [1, 2, 3])
+    await t.rejects(open(new Account({}, storages[id - 1]), id), { code: 'KVD_MACHINE_FAILED', index: 1 });
+  const [first] = await openThree((id) => new Account({ refused: 9 }, storages[id - 1]));
+  t.equal(await first.submit(1, PATIENT), 4);
+});
+
+test('a database whose index lags is not used if no snapshot can rebuild it', async (t) => {
+  const { open, dataOf } = await logCluster(t, 1);
+  const log = await open(new Account({}, newStorage()));
+  for (const amount of [1, 2]) await log.submit(amount, PATIENT);
+  await log.close();
+  rmSync(`${dataOf(1)}/kvd-log/snapshots/initial-snapshot`);
+  await t.rejects(open(new Account({}, { state: { total: 3, index: 1 } })), { code: 'KVD_STORAGE' });
+});

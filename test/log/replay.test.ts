@@ -175,7 +175,7 @@ test('a log that retains every command is replayed from the start', async (t) =>
   const machine = new Digest(2);
   await t.rejects(replayLog({ data, machine, toIndex: 99 }), { message: /toIndex can be 0 to 30$/ });
   const replay = await replayLog({ data, backup, machine, toIndex: 7 });
-  t.strictSame([machine.restoredAt, machine.state.digest], [null, live.digests.get(7)]);
+  t.strictSame([machine.restoredAt, machine.state.digest], [0, live.digests.get(7)]);
   const restored = emptyDirectory(t);
   await restoreLog({ from: await replay.backup(), data: restored });
   const continued = await openLog({ data: restored, machine: new Digest(2) });

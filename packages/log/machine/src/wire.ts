@@ -221,8 +221,17 @@ const MESSAGES = {
   ],
   /** The leader asks about the initial state (founding.ts). Both require the capability `one-initial-state`. */
   'founding-query': [92, {}],
-  /** Either the sender has the cluster's state, or `checksum` is that of its own. */
-  'founding-reply': [93, { hasState: bool('has state'), checksum: uint('checksum') }],
+  /** The sender has the cluster's state, or is a founder and describes its own, or has none. */
+  'founding-reply': [
+    93,
+    {
+      hasState: bool('has state'),
+      isFounder: bool('is founder'),
+      checksum: uint('checksum'),
+      hash: str('hash', 16),
+      bytes: uint('bytes'),
+    },
+  ],
 } as const;
 
 export type Request = OneOf<typeof REQUESTS>;

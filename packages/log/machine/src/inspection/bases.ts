@@ -9,6 +9,8 @@ export interface Base {
   readonly head: Head;
   /** Null for the initial state. */
   readonly snapshot: StoredSnapshot | null;
+  /** For the initial state: the machine's part of it, if that was saved. */
+  readonly initialSnapshot?: StoredSnapshot | null;
 }
 
 export interface Bases {
@@ -20,8 +22,12 @@ export interface Bases {
 
 export const bySlot = (a: Base, b: Base): number => a.head.slot - b.head.slot;
 
-export async function basesOf({ snapshots, truncatedThrough }: SlotSource): Promise<Bases> {
-  const bases: Base[] = truncatedThrough === 0 ? [{ head: EMPTY_HEAD, snapshot: null }] : [];
+export async function basesOf({
+  snapshots,
+  truncatedThrough,
+  initialSnapshot = null,
+}: SlotSource): Promise<Bases> {
+  const bases: Base[] = truncatedThrough === 0 ? [{ head: EMPTY_HEAD, snapshot: null, initialSnapshot }] : [];
   const problems = bases.length + snapshots.length === 0 ? ['the snapshot is missing'] : [];
   for (const snapshot of snapshots) {
     const head = await snapshot.readHead();

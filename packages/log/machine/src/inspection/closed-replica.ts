@@ -14,6 +14,7 @@ import { OutcomeTable } from '../outcomes/outcome-runs.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../snapshots/snapshot-store.js';
 import { entryCodec } from '../wire.js';
 import type { Hole, Outcomes, SlotSource } from './source.js';
+import { INITIAL_SNAPSHOT, INITIAL_STATE_REPLACED } from '../snapshots/initial-snapshot.js';
 import { StoredSnapshot } from './stored-snapshot.js';
 
 export interface ClosedLog {
@@ -56,6 +57,7 @@ export class ClosedReplica implements SlotSource {
     /** EMPTY_HEAD if there is no snapshot, or its head is damaged. */
     readonly snapshotHead: Head,
     private readonly journal: JournalContents,
+    readonly initialSnapshot: StoredSnapshot | null,
   ) {
     this.recovered = closed.log?.recovered ?? UNREADABLE_LOG;
     this.snapshots = snapshot === null ? [] : [snapshot];
@@ -75,7 +77,10 @@ export class ClosedReplica implements SlotSource {
     const snapshot = latest === undefined ? null : StoredSnapshot.ofFile(files, latest.name);
     const head = (await snapshot?.readHead()) ?? EMPTY_HEAD;
     const journal = await new ApplyJournal(files).recover(closed.log?.recovered.chosenThrough);
-    return new ClosedReplica(closed, files, snapshot, head, journal);
+    const names = await files.list();
+    const hasInitial = names.includes(INITIAL_SNAPSHOT) && !names.includes(INITIAL_STATE_REPLACED);
+    const initial = hasInitial ? StoredSnapshot.ofFile(files, INITIAL_SNAPSHOT) : null;
+    return new ClosedReplica(closed, files, snapshot, head, journal, initial);
   }
 
   private whyCommandsMayFollow(): string | null {

@@ -93,13 +93,16 @@ async function spool(backup: SnapshotChunks, scratch: MachineFiles): Promise<Bas
 }
 
 async function restore(driver: MachineDriver, base: Base): Promise<Metadata> {
-  const { index, version } = base.head;
+  const snapshot = base.snapshot ?? base.initialSnapshot ?? null;
+  const damage = (await snapshot?.verify()) ?? null;
+  if (damage !== null) throw damaged(damage);
+  const { index, version } = (await snapshot?.readHead()) ?? base.head;
   driver.requireVersion(version);
   const metadata = await intactMetadataOf(base);
-  if (base.snapshot === null) driver.requireUnused();
+  if (snapshot === null) driver.requireUnused();
   else {
-    const hash = await findHash(base.snapshot.blocks());
-    const chunks = machineBytesIn(base.snapshot.blocks());
+    const hash = await findHash(snapshot.blocks());
+    const chunks = machineBytesIn(snapshot.blocks());
     try {
       await driver.restore({ chunks, hash }, { index, version });
     } finally {

@@ -31,6 +31,8 @@ export type Outcomes = Pick<OutcomeTable, 'get'>;
 export interface SlotSource {
   /** In any order. */
   readonly snapshots: readonly StoredSnapshot[];
+  /** The cluster's initial state, if the source has it. Otherwise a replay from the start takes that of its machine. */
+  readonly initialSnapshot?: StoredSnapshot | null;
   /** The source has no slot up to this one. With 0, a replay can begin with the initial state. */
   readonly truncatedThrough: Slot;
   /** Its last chosen slot. */

@@ -17,6 +17,7 @@ import { bin, type Decoded, decodeAs, encodeAs, PAGE_BYTES_MAX, record, uint } f
 import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
 import { type BlockContent, encodeBlocks } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
+import { numberedFiles } from '../files/numbered-files.js';
 import { writeFile } from '../files/whole-files.js';
 import { JournalFiles } from '../files/journal-files.js';
 import { ALL } from './index-set.js';
@@ -155,6 +156,7 @@ export class ApplyJournal {
   async removeBefore({ outcomes, applied }: JournalPosition): Promise<void> {
     await this.outcomeFiles.removeBefore(outcomes);
     await this.appliedFiles.removeBefore(applied);
+    for (const { name } of await numberedFiles(this.files, 'changed-after-')) await this.files.remove(name);
   }
 
   /** Frees the memory of what was recovered. */

@@ -67,8 +67,6 @@ export class OutcomeLedger {
     if (firstIndex >= this.agreed.known.end) return;
     const [index] = this.votes.differencesFrom(this.agreed, rangeOf(run));
     if (index === undefined) return;
-    // A machine's own storage keeps that outcome, and the next start does not compute it again.
-    if (this.hasOwnStorage) this.setDisputed(index);
     throw contradiction(index, this.votes.get(index) as RecordedOutcome);
   }
 
@@ -162,12 +160,15 @@ export class OutcomeLedger {
   }
 }
 
+/** A replay has not repeated the past. */
+export class Contradiction extends MachineError {}
+
 export function contradiction(
   index: number,
   { isRejected }: Pick<RecordedOutcome, 'isRejected'>,
 ): MachineError {
   const [now, before] = isRejected ? ['rejects', 'accepted'] : ['accepts', 'rejected'];
-  return new MachineError(
+  return new Contradiction(
     `apply() ${now} the command at index ${index}, which the log has recorded as ${before}. Either its rules have changed, or it is not deterministic. Keep the old rules for the commands of the current version, and give the new rules a new version. If no program can repeat the old outcomes, rebuild the state with replayLog({ skip: [${index}] }), which leaves that command out, and restoreLog()`,
     { index },
   );

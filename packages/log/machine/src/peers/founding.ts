@@ -1,7 +1,10 @@
 /**
  * Gives a new cluster one initial state. When the first version takes effect, each founder saves its own (initial-snapshot.ts).
- * The leader collects the checksums, and appends the entry `initial-state`, which names the founders that have the most common
+ * The leader collects a summary of each, and appends the entry `initial-state`, which names the founders that have the chosen
  * one. Every other replica stops before that entry, and needs a peer's snapshot like one that has fallen behind.
+ *
+ * Rule: the leader chooses only when every member has answered, or every connected one has and a majority has the same bytes.
+ * Why: the choice overwrites the other states, and the founder with the most data answers last.
  *
  * Rule: nothing is read before that entry, and no command is proposed before a quorum has the state.
  * Why: the commands are worth nothing without it, so it must survive the same failures.
@@ -14,15 +17,13 @@ import { proposeHere } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
 import type { Message } from '../wire.js';
 
-/** After the first checksum, the leader waits this long for the others. A founder that is later copies the state. */
-const PATIENCE_MS = 2_000;
+type Summary = Message<'founding-reply'>;
 
 export class Founding {
-  /** Asks the peers for their checksums, and later whether they have the cluster's state. */
+  /** Asks the peers for their summaries, and later whether they have the cluster's state. */
   private inquiry: PeerInquiry | null = null;
-  private readonly checksums = new Map<ReplicaId, number>();
+  private readonly summaries = new Map<ReplicaId, Summary>();
   private readonly holders = new Set<ReplicaId>();
-  private waitedTicks = 0;
   private isProposing = false;
 
   constructor(
@@ -61,39 +62,57 @@ export class Founding {
   }
 
   onQuery(from: ReplicaId): void {
-    const { isFounded, needsPeerSnapshot, metadata, initial } = this.state;
-    const checksum = metadata.isFounding ? initial.checksum() : null;
-    if (!needsPeerSnapshot && (isFounded || checksum !== null))
-      this.log.peers.send<Message>(from, {
-        type: 'founding-reply',
-        hasState: isFounded,
-        checksum: checksum ?? 0,
-      });
+    const { summary } = this;
+    if (summary !== null) this.log.peers.send<Message>(from, summary);
   }
 
-  onReply(from: ReplicaId, { hasState, checksum }: Message<'founding-reply'>): void {
-    if (hasState) this.holders.add(from);
-    else this.checksums.set(from, checksum);
-    const step = Number(hasState);
+  onReply(from: ReplicaId, summary: Summary): void {
+    if (summary.hasState) this.holders.add(from);
+    else this.summaries.set(from, summary);
+    const step = Number(summary.hasState);
     this.inquiry?.onAnswer(from, { first: step, end: step + 1 });
   }
 
-  /** Among equally common states, that of the lowest id wins. */
+  /** Null until this replica knows what it has. */
+  private get summary(): Summary | null {
+    const { isFounded, needsPeerSnapshot, metadata, initial } = this.state;
+    const empty = {
+      type: 'founding-reply',
+      hasState: false,
+      isFounder: false,
+      checksum: 0,
+      hash: '',
+      bytes: 0,
+    } as const;
+    if (needsPeerSnapshot || isFounded) return { ...empty, hasState: !needsPeerSnapshot };
+    const own = metadata.isFounding ? initial.summary() : null;
+    return own && { ...empty, ...own, isFounder: true };
+  }
+
+  /**
+   * The state that most founders have wins, by its bytes or its hash(). Equal states may differ in their bytes, so among equally
+   * common ones the largest wins, and an empty founder never replaces imported data. Then the lowest id decides.
+   */
   private choose(inquiry: PeerInquiry): void {
-    const { log, checksums } = this;
-    const own = this.state.initial.checksum();
-    if (own !== null) checksums.set(log.identity.replicaId, own);
-    const ids = [...checksums.keys()].sort((a, b) => a - b);
-    const [founders] = [...Map.groupBy(ids, (id) => checksums.get(id)).values()].sort(
-      (a, b) => b.length - a.length,
+    const { log, summaries, summary: own } = this;
+    if (own === null || inquiry.mayBeAnswered || this.isProposing) return;
+    summaries.set(log.identity.replicaId, own);
+    const all = [...summaries].flatMap(([id, each]) => (each.isFounder ? { id, ...each } : []));
+    const ranked = all.map(({ id, checksum, hash, bytes }) => ({
+      id,
+      bytes,
+      founders: all.filter((other) => other.checksum === checksum).map((other) => other.id),
+      alike: all.filter((other) => other.checksum === checksum || (hash !== '' && other.hash === hash))
+        .length,
+    }));
+    const [best] = ranked.sort(
+      (a, b) =>
+        b.alike - a.alike || b.founders.length - a.founders.length || b.bytes - a.bytes || a.id - b.id,
     );
-    if (founders === undefined || this.isProposing) return;
-    this.waitedTicks += 1;
-    const isDecided =
-      own !== null && (inquiry.isExhausted || (!inquiry.mayBeAnswered && this.isQuorum(founders)));
-    if (!isDecided && this.waitedTicks < log.toTicks(PATIENCE_MS)) return;
+    const members = log.cluster.members.filter(({ role }) => role !== 'witness').length;
+    if (best === undefined || (!inquiry.isExhausted && best.founders.length < majorityOf(members))) return;
     this.isProposing = true;
-    proposeHere(log, { type: 'initial-state', founders }, () => (this.isProposing = false));
+    proposeHere(log, { type: 'initial-state', founders: best.founders }, () => (this.isProposing = false));
   }
 
   /** A witness stands in only for a voter that is down. */

@@ -18,12 +18,20 @@ import { iterateUntilAborted } from '../until-aborted.js';
 import { inBlocks, MachineError } from '../driver/machine-driver.js';
 import { FIRST_VERSION } from '../driver/migrations.js';
 import { EMPTY_HEAD, Metadata } from '../metadata/metadata.js';
-import { captureMetadata, checksumOfSnapshot, encodeSnapshot, readMetadata } from './snapshot-file.js';
+import {
+  captureMetadata,
+  encodeSnapshot,
+  readMetadata,
+  type SnapshotSummary,
+  summaryOf,
+} from './snapshot-file.js';
 import type { SnapshotLoader } from './snapshot-loader.js';
 import { release, type SnapshotWriter } from './snapshot-writer.js';
 import type { StateParts } from './state-parts.js';
 
 export const INITIAL_SNAPSHOT = 'initial-snapshot';
+/** Marks the file as a state that the cluster has not chosen. The file is kept, because it may be the only copy of that data. */
+export const INITIAL_STATE_REPLACED = 'initial-state-replaced';
 /** The state before the migration with which a new cluster begins, until the initial snapshot has the one after it. */
 const UNMIGRATED_SNAPSHOT = 'unmigrated-snapshot';
 /** Marks a directory that was created under the rule above. In an older one, a replica continues from its own initial state. */
@@ -41,7 +49,7 @@ export class InitialSnapshot {
   private sharesInitialState = false;
   /** True while the replica has stopped before the entry `initial-state`. */
   private isExcluded = false;
-  private knownChecksum: number | 'reading' | null = null;
+  private knownSummary: SnapshotSummary | 'reading' | null = null;
 
   constructor(
     private readonly parts: StateParts,
@@ -71,6 +79,8 @@ export class InitialSnapshot {
       this.isOnlyDamage = driver.index === 0 && this.parts.guard.base === 'nothing';
       return driver.distrust();
     }
+    // Nothing can take such storage back to the index that it reports.
+    if (isLagging && driver.index > 0) return driver.distrust();
     driver.requireUnused();
     this.isWanted = true;
     if (!driver.hasOwnStorage) return;
@@ -90,11 +100,17 @@ export class InitialSnapshot {
 
   /** Returns true if the machine has the state of these founders. One with a command has had it. */
   onFounders(founders: readonly number[]): boolean {
-    const { driver, guard, ports } = this.parts;
+    const { driver, guard, ports, queue } = this.parts;
     const isFounder = guard.isInitialMember && founders.includes(ports.log.recovered.identity.replicaId);
     this.founders = founders;
-    this.isExcluded = driver.index === 0 && !isFounder;
-    return !this.isExcluded;
+    if (isFounder || driver.index !== 0) return true;
+    if (this.isExcluded) return false;
+    this.isExcluded = true;
+    queue.run(() => writeFile(ports.files, INITIAL_STATE_REPLACED, [])).catch(() => undefined);
+    ports.onWarning?.(
+      `the machine's first snapshot() differs from that of replica ${founders.join(' and ')}, whose state the new cluster begins with, and replaces this one. The file kvd-log/snapshots/${INITIAL_SNAPSHOT} keeps the former state`,
+    );
+    return false;
   }
 
   onLoaded(): void {
@@ -103,18 +119,19 @@ export class InitialSnapshot {
   }
 
   /**
-   * The checksum of the file, or null until that is known. A file that cannot be read equals no other. But if snapshot() fails
+   * Describes the file, or is null until that is known. A file that cannot be read equals no other. But if snapshot() fails
    * at all founders, none could send its state, so they must count as equal.
    */
-  checksum(): number | null {
+  summary(): SnapshotSummary | null {
     const { files, log } = this.parts.ports;
-    if (this.knownChecksum === null && !this.isWriting) {
-      this.knownChecksum = 'reading';
-      void withFile(files, INITIAL_SNAPSHOT, checksumOfSnapshot)
-        .catch(() => (this.writer.error === '' ? 2 ** 32 + log.recovered.identity.replicaId : 0))
-        .then((checksum) => (this.knownChecksum = checksum));
+    if (this.knownSummary === null && !this.isWriting) {
+      const checksum = this.writer.error === '' ? 2 ** 32 + log.recovered.identity.replicaId : 0;
+      this.knownSummary = 'reading';
+      void withFile(files, INITIAL_SNAPSHOT, summaryOf)
+        .catch(() => ({ checksum, hash: '', bytes: 0 }))
+        .then((summary) => (this.knownSummary = summary));
     }
-    return typeof this.knownChecksum === 'number' ? this.knownChecksum : null;
+    return this.knownSummary === 'reading' ? null : this.knownSummary;
   }
 
   /** A snapshot() that needs the migrated shape fails here, which stops nothing. */

@@ -153,11 +153,22 @@ export async function* readBlocks(
   }
 }
 
-/** Covers all blocks. @throws StoreError damaged */
-export async function checksumOfSnapshot(file: ReadableFile): Promise<number> {
-  let checksum = 0;
-  for await (const block of readBlocks(file)) ({ checksum } = block);
-  return checksum;
+export interface SnapshotSummary {
+  /** Covers all blocks. */
+  readonly checksum: number;
+  /** The digest of the machine's hash(), or ''. */
+  readonly hash: string;
+  readonly bytes: number;
+}
+
+/** @throws StoreError damaged */
+export async function summaryOf(file: ReadableFile): Promise<SnapshotSummary> {
+  const summary = { checksum: 0, hash: '', bytes: file.size };
+  for await (const block of readBlocks(file)) {
+    summary.checksum = block.checksum;
+    summary.hash ||= hashIn(block) ?? '';
+  }
+  return summary;
 }
 
 interface StoredMetadata {

@@ -9,7 +9,7 @@ import type { StateDigest } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { type Decoded, decodeAs, encodeAs, record, str, uint } from '@kvd/protocol';
 import { damaged, decodeBlock, encodeBlockFrame, isDamage } from '@kvd/storage';
-import { MachineError } from '../driver/machine-driver.js';
+import { Contradiction } from '../outcomes/outcome-ledger.js';
 import { withFile, writeFile } from '../files/whole-files.js';
 import type { MachineFiles } from '../ports.js';
 
@@ -54,10 +54,10 @@ export class AgreedHash {
   }
 
   /** Returns the error for a digest after `last.slot` that contradicts the agreement. Another hash chain means other commands. */
-  contradictionOf({ chain, contents }: StateDigest): MachineError | null {
+  contradictionOf({ chain, contents }: StateDigest): Contradiction | null {
     const { index } = this.last;
     if (chain !== this.last.chain || contents === null || contents === this.last.contents) return null;
-    return new MachineError(
+    return new Contradiction(
       `the commands through index ${index} have led to another hash() than the one on which the replicas agreed then. Either the rules of apply() have changed, or it is not deterministic. Keep the old rules for the commands of the current version, and give the new rules a new version. If only hash() has changed, or you accept the new state, delete the file kvd-log/snapshots/${FILE} at every replica`,
       { index },
     );

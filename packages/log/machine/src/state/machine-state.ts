@@ -26,7 +26,7 @@ import { InitialSnapshot } from '../snapshots/initial-snapshot.js';
 import { type EncodedTimer, MachineDriver, MachineError } from '../driver/machine-driver.js';
 import { AgreedHash } from './agreed-hash.js';
 import { Metadata } from '../metadata/metadata.js';
-import { OutcomeLedger } from '../outcomes/outcome-ledger.js';
+import { Contradiction, OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { ReplayGuard } from '../metadata/replay-guard.js';
 import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
 import { SlotApplier, type SlotApplierDependencies } from './slot-applier.js';
@@ -202,10 +202,7 @@ export class MachineState implements StateMachine, StateParts {
       chain,
       contents: hash?.type === 'computed' ? hash.hex : null,
     });
-    if (error === null) return;
-    // The machine's own storage has those commands now, so the next start would not notice.
-    this.queue.run(() => driver.discard()).catch(() => undefined);
-    throw error;
+    if (error !== null) throw error;
   }
 
   nextTimer(): EncodedTimer | null {
@@ -346,6 +343,8 @@ export class MachineState implements StateMachine, StateParts {
       this.onSlotFinished(value);
       return step.value;
     } catch (cause) {
+      // The machine's own storage has those commands now, and the next start would not apply them again.
+      if (cause instanceof Contradiction) this.queue.run(() => this.driver.discard()).catch(() => undefined);
       this.onFailure(
         cause instanceof MachineError ? cause : new MachineError(`slot ${slot} cannot be applied`, { cause }),
       );
