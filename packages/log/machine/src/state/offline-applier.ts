@@ -41,6 +41,7 @@ export function createOfflineApplier(
     listenerOf: () => null,
     holdingOutcomes: (transaction) => transaction(),
     shouldYield: () => false,
+    commandsPerCheck: 1,
     ...dependencies,
   });
 }

@@ -53,6 +53,8 @@ export interface SlotApplierDependencies {
   /** Returns false if the machine lacks the initial state of these founders. The slot then stays unfinished. */
   readonly onFounders?: (founders: readonly number[]) => boolean;
   readonly shouldYield: () => boolean;
+  /** The most commands between two calls of shouldYield(). A replay that must stop at an index gives 1. */
+  readonly commandsPerCheck?: number;
   /** For a replay that leaves commands out: returns the outcome of one that the machine must not get, and otherwise null. */
   readonly withhold?: (index: number) => Outcome | null;
 }
@@ -244,7 +246,10 @@ export class SlotApplier {
         listener?.(position, outcome);
         this.deps.onOutcome?.(command, outcome);
         if (++this.sliceCommands < this.askAtCommands) continue;
-        this.askAtCommands += Math.min(this.sliceCommands, COMMANDS_PER_CLOCK_READING);
+        this.askAtCommands += Math.min(
+          this.sliceCommands,
+          this.deps.commandsPerCheck ?? COMMANDS_PER_CLOCK_READING,
+        );
         if (!this.deps.shouldYield()) continue;
         this.beginSlice();
         return 'pause';
