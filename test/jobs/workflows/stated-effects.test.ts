@@ -423,3 +423,25 @@ t.test('a step of work() gets its context without any option', async (t) => {
   const queue = await startWork(t, (job) => job.step('charge', ({ idempotencyKey }) => idempotencyKey));
   t.match(await queue.result('a'), /^[0-9a-f]{32}$/);
 });
+
+t.test(
+  'in the record of an earlier release, only a failure that nothing has followed needs no statement',
+  async (t) => {
+    const storedEarlier = async (bank: Bank, handler: Task): Promise<Queue> => {
+      const queue = await failed(t, bank, inOrder(step('reserve'), handler));
+      await t.rejects(queue.retry('a', { from: 'reserve' }), /may or may not stand/);
+      for await (const { key, value } of kv.scan({ prefix: `kvd/queue/${queue.name}/step/` }))
+        await kv.put(key, Buffer.from(value).toString().replace('"hasUndoes":true,', ''));
+      return queue;
+    };
+    const bank = new Bank('charge');
+    const unfollowed = await storedEarlier(bank, bank.charge);
+    await unfollowed.retry('a', { from: 'reserve' });
+    await paidOnce(t, unfollowed, bank);
+    for (const shape of ['a step', 'a nested step', 'a step in another branch']) {
+      const bank = new Bank('charge');
+      const queue = await storedEarlier(bank, SHAPES[shape]?.(t, bank) as Task);
+      await t.rejects(queue.retry('a', { from: 'reserve' }), /may or may not stand/, shape);
+    }
+  },
+);

@@ -9,7 +9,7 @@ import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { jsonMembers } from '../json/json-scan.js';
 import { op, type TxnOperation } from '../operations/operations.js';
-import { callsInDoubt, type Effects, readEffects, successesIn } from './effects.js';
+import { callsInDoubt, type Effects, readEffects, successesIn, withOuterSteps } from './effects.js';
 import {
   hasCancelRequest,
   type HistoryReader,
@@ -209,17 +209,14 @@ async function obstacleToCompensating(
 
 async function goBack(failed: FailedJob, mode: RetryFrom): Promise<TxnOperation[]> {
   const { job, history, access, relatives } = failed;
-  const retry = pendingRetryOf(history);
   const effects = await readEffects(access.read, job, history);
   if (mode.from === CANCEL_REQUEST && isRequestUnanswered(history)) return revokeOnly(failed, mode, effects);
   const isParent = history.waits.some(({ child }) => child) && (await relatives.isStructuredParent(job));
   const forgotten = outcomesFrom(job, history, mode.from, isParent);
   const revokes = forgotten.waits.some(({ name }) => name === CANCEL_REQUEST);
   checkStart(job, history, mode, revokes);
-  // An HTTP worker, or one of a release up to 0.9.0, says in this record that nothing has followed these failures.
-  const unfollowed = retry?.compensations === undefined && retry?.needsFrom === false ? retry.steps : [];
   const deleted = history.waits.filter((wait) => isDeletedChild(history, wait)).map(({ name }) => name);
-  const inDoubt = new Set([...effects.failed, ...deleted]).difference(new Set(unfollowed));
+  const inDoubt = new Set([...effects.failed, ...deleted]).difference(unfollowedIn(history));
   const renewal = keyRenewalOf(history, forgotten, { ...effects, failed: inDoubt }, mode);
   const { kept, deletions } = checkStatements(failed, mode, effects, renewal);
   const staysCanceled = cancelRequestIn(history) !== undefined && !revokes;
@@ -249,6 +246,15 @@ async function goBack(failed: FailedJob, mode: RetryFrom): Promise<TxnOperation[
     ...kept.map((child) => keepChild(access, job, child)),
     ...forget(job, history, steps, waits, mode.from),
   ];
+}
+
+/** A worker that has no `undoes` records the failed steps that nothing has followed. Their effects stand, unless they have steps inside. */
+function unfollowedIn(history: StoredHistory): Set<string> {
+  const retry = pendingRetryOf(history);
+  if (retry === undefined || retry.hasUndoes || retry.needsFrom) return new Set();
+  const outer = history.steps.flatMap(({ name }) => withOuterSteps(name).filter((id) => id !== name));
+  const doubtful = [...outer, ...(retry.compensated ?? []), ...(retry.compensations?.steps ?? [])];
+  return new Set(retry.steps).difference(new Set(doubtful));
 }
 
 /** Nothing has reacted to the request, so the steps that have succeeded despite it keep their outcomes. The next worker reopens the rest. */

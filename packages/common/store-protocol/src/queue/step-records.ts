@@ -51,6 +51,10 @@ export interface RetryEvent extends ReopenedCalls {
   readonly forced?: ReopenedCalls;
   /** The protected calls that have failed. They are all that the retry of a canceled job repeats. */
   readonly compensations?: ReopenedCalls;
+  /** Set by a worker whose steps can have `undoes`, unlike an HTTP worker or one of a release up to 0.11.0. */
+  readonly hasUndoes?: true;
+  /** Only from release 0.11.0: the failed steps that a later one may have undone. */
+  readonly compensated?: readonly string[];
   /** Set if the handler has ended because of a request to cancel, and not because of a failure that preceded the request. */
   readonly isCanceled?: true;
   /** Set if a compensation of a canceled job was skipped, or has thrown outside of its calls. A retry with corrected code completes it. */

@@ -133,6 +133,7 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     waits: isFinal ? waits : [],
     reactions: [...new Set(reactions.map(({ id }) => id))].slice(0, REACTIONS_MAX),
     needsFrom,
+    hasUndoes: true,
     ...(needsFrom && { forced: callsToReopen(calls, forced, forced) }),
     ...(isFinal && {
       compensations: callsToReopen(
