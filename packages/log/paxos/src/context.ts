@@ -8,7 +8,6 @@ import type { Election, Timing } from './election.js';
 import type { Learner } from './learner.js';
 import type { Digest } from './messages.js';
 import type { Outbox } from './outbox.js';
-import type { Proposer } from './proposer.js';
 import type { Rules } from './rules.js';
 import type { ClusterId, Identity, ReplicaId, Slot } from './types.js';
 
@@ -87,7 +86,6 @@ export interface PaxosContext {
   /** Null while the role is killed by chaos testing. */
   acceptor: Acceptor | null;
   learner: Learner | null;
-  proposer: Proposer | null;
   /**
    * The hash of the state, sent with heartbeats to detect divergence. (Safety rule S12 in PROTOCOL.md: equal logs,
    * equal states.)

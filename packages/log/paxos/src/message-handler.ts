@@ -11,9 +11,15 @@
  */
 import { compareBallots } from './ballot.js';
 import { chosenThroughOf, type PaxosContext } from './context.js';
+import type { Proposer } from './proposer.js';
 import { RollbackDetector } from './rollback-detector.js';
 import type { Accept, EagerAnswer, Heartbeat, HeartbeatAnswer, Message, Notice, Probe } from './messages.js';
 import type { Ballot, Identity, WriteNumber, ReplicaId, Slot } from './types.js';
+
+export interface NodeContext extends PaxosContext {
+  /** Null while the role is killed by chaos testing. */
+  proposer: Proposer | null;
+}
 
 export class MessageHandler {
   /**
@@ -25,7 +31,7 @@ export class MessageHandler {
   snapshotFrom: ReplicaId | null = null;
   private readonly rollbackDetector = new RollbackDetector();
 
-  constructor(private readonly context: PaxosContext) {}
+  constructor(private readonly context: NodeContext) {}
 
   /**
    * `senderWriteNumber` came with the message. `ownWriteNumber` is needed only to check a claim that we were rolled

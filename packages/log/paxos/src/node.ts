@@ -20,12 +20,12 @@
 import { Acceptor } from './acceptor.js';
 import { formatBallot, ZERO_BALLOT } from './ballot.js';
 import { ConfigurationSequence } from './configuration.js';
-import { chosenThroughOf, type PaxosContext, type NodeOptions } from './context.js';
+import { chosenThroughOf, type NodeOptions } from './context.js';
 import { Election } from './election.js';
 import type { PaxosInput, Role } from './input.js';
 import { invariant } from './invariant.js';
 import { Learner } from './learner.js';
-import { MessageHandler } from './message-handler.js';
+import { MessageHandler, type NodeContext } from './message-handler.js';
 import type { Digest, Message } from './messages.js';
 import { Outbox } from './outbox.js';
 import { Proposer } from './proposer.js';
@@ -75,7 +75,7 @@ export class PaxosNode {
   softState: SoftState;
   /** The configurations chosen so far. */
   readonly configurations: ConfigurationSequence;
-  readonly context: PaxosContext;
+  readonly context: NodeContext;
   /** Collects the effects of all roles for the next Ready. */
   private readonly out: Outbox;
   private readonly election: Election;

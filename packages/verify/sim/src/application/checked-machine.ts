@@ -12,13 +12,12 @@ import {
 import type { Random } from '../run/random.js';
 import type { Application } from './application.js';
 import { show } from './fields.js';
-import type { MachinePool, OpenedMachine } from './machine-pool.js';
+import { type MachinePool, migrate, type OpenedMachine } from './machine-pool.js';
 import { failedCall, Mistake } from './mistake.js';
 import {
   applyTo,
   hashOf,
   inTransaction,
-  migrate,
   type Outcome,
   type Reference,
   showOutcome,

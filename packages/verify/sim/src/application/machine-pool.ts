@@ -3,7 +3,6 @@ import { Readable } from 'node:stream';
 import { checkMachine, type Machine, MigrationTable, type StatePosition, synchronous } from '@kvd/machine';
 import type { Application, ProcessStart } from './application.js';
 import { failedCall, Mistake } from './mistake.js';
-import { migrate } from './reference.js';
 import { readAll } from './snapshot-bytes.js';
 
 export interface OpenedMachine {
@@ -124,5 +123,21 @@ export class MachinePool {
 
   async disposeAll(): Promise<void> {
     for (const machine of this.machines) await this.dispose(machine);
+  }
+}
+
+/** Takes a state from version `from` to that of the position. @throws Mistake */
+export function migrate(
+  table: MigrationTable,
+  from: number,
+  { index, version: to }: StatePosition,
+  who: string,
+): void {
+  for (const { version, run } of table.between(from, to)) {
+    try {
+      synchronous(run({ index, version }));
+    } catch (cause) {
+      throw failedCall(`migrations[${version}] failed at index ${index} on ${who}`, cause);
+    }
   }
 }

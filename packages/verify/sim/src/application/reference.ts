@@ -10,7 +10,6 @@ import {
   encodeTimer,
   encodeValue,
   type Machine,
-  type MigrationTable,
   Rejection,
   runInTransaction,
   type StatePosition,
@@ -18,7 +17,7 @@ import {
 } from '@kvd/machine';
 import type { Application } from './application.js';
 import { differingPaths, type Fields, flatten, publicFieldsOf, show } from './fields.js';
-import type { Handover, MachinePool, OpenedMachine } from './machine-pool.js';
+import { type Handover, type MachinePool, migrate, type OpenedMachine } from './machine-pool.js';
 import { failedCall, Mistake } from './mistake.js';
 
 /** A timer after the year 10000 stands for never. */
@@ -99,22 +98,6 @@ export function timerOf(machine: Machine, index: number, who: string): ExpectedT
     return timer && { atMs: timer.atMs, command: decodeValue(timer.bytes) };
   } catch (cause) {
     throw failedCall(`nextTimer() failed at index ${index} on ${who}`, cause);
-  }
-}
-
-/** Takes a state from version `from` to that of the position. @throws Mistake */
-export function migrate(
-  table: MigrationTable,
-  from: number,
-  { index, version: to }: StatePosition,
-  who: string,
-): void {
-  for (const { version, run } of table.between(from, to)) {
-    try {
-      synchronous(run({ index, version }));
-    } catch (cause) {
-      throw failedCall(`migrations[${version}] failed at index ${index} on ${who}`, cause);
-    }
   }
 }
 
