@@ -96,9 +96,9 @@ export function mustGoBack(job: JobName, history: StoredHistory, wanted?: string
   const calls = [CANCEL_REQUEST, ...(isRequestUnanswered(history) ? [] : [...timeline.ending, ...reactions])];
   const start = timeline.startFor(wanted === undefined ? calls : [wanted, ...calls]);
   const isNamed = wanted !== undefined && wanted !== CANCEL_REQUEST;
-  const known = isNamed || timeline.declaresAll ? start : undefined;
-  const isForced = isNamed && known === CANCEL_REQUEST && !timeline.declaresAll;
-  const from = known ?? UNKNOWN_STEP;
+  const knownStart = isNamed || timeline.declaresAll ? start : undefined;
+  const isForced = isNamed && knownStart === CANCEL_REQUEST && !timeline.declaresAll;
+  const from = knownStart ?? UNKNOWN_STEP;
   const revokes = request !== undefined && from !== CANCEL_REQUEST;
   const mayForce = request === undefined && wanted === undefined && !timeline.hasUndoneAnything;
   const isOwnError = request === undefined && reactions.length === 0;
@@ -114,13 +114,13 @@ export function mustGoBack(job: JobName, history: StoredHistory, wanted?: string
     problem:
       request !== undefined && (!request.afterFailure || reactions.length === 0) ? 'was canceled' : problem,
     remedy:
-      `with 'from' set to ${known === undefined ? unknown : `'${known}'`}` +
+      `with 'from' set to ${knownStart === undefined ? unknown : `'${knownStart}'`}` +
       (revokes ? `, and set 'revoke' to '${CANCEL_REQUEST}'` : '') +
       (mayForce
         ? `, or with 'force' if ${isOwnError ? 'the handler has been corrected' : 'nothing was undone'}`
         : ''),
     choices: [
-      { from, revokes, isForced, standing: standingFrom(timeline, history, known) },
+      { from, revokes, isForced, standing: standingFrom(timeline, history, knownStart) },
       ...(mayForce ? [{ isForced: true }] : []),
     ],
     isDeliberate: request?.direct === true,

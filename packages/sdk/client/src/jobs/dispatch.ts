@@ -47,7 +47,7 @@ import { commit, type QueueClient } from './operations.js';
 import { isRefusal } from './replay/call.js';
 import { encodeError } from './replay/error-codec.js';
 import type { MissingCalls } from './replay/missing-calls.js';
-import { historyReader } from './replay/history-store.js';
+import { historyReader } from './history-reader.js';
 import { commitResolvingOutcome, isTransientError, retryTransient, LINEARIZABLE } from './retry.js';
 import type { TransactionBatcher } from './transaction-batcher.js';
 import type { WorkerSession } from './worker-session.js';

@@ -80,7 +80,7 @@ import type {
   RetryOptions,
   TypedQueueOptions,
 } from './queue-options.js';
-import { historyReader } from './replay/history-store.js';
+import { historyReader } from './history-reader.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { waitForResult, type ResultOptions } from './result.js';
 import { DataSchema, isPromise } from './schema.js';

@@ -25,7 +25,7 @@ import type { RunEnd } from './handler-run.js';
 import { cancelRequestError, quoted, replayError } from './replay/call.js';
 import { compensationFlagOf } from './replay/call-ids.js';
 import { hasUnmarkedStep } from './replay/history-origin.js';
-import { historyReader } from './replay/history-store.js';
+import { historyReader } from './history-reader.js';
 import { LINEARIZABLE, retryTransient } from './retry.js';
 
 /** Returns undefined if the handler is to be called. */

@@ -12,7 +12,7 @@ import {
 import { compare } from '../../txn.js';
 import type { Dispatch, WorkerContext } from '../dispatch.js';
 import { LINEARIZABLE, retryTransient } from '../retry.js';
-import { historyReader } from './history-store.js';
+import { historyReader } from '../history-reader.js';
 
 const BATCH_REQUESTS_MAX = 64;
 /** A job that has one of these keys has been dispatched. */

@@ -12,7 +12,6 @@ import {
   type Compare,
   dueRetryOf,
   historyBehind,
-  type HistoryReader,
   JOB_STEPS_MAX,
   joinJsonMembers,
   jsonMembers,
@@ -36,10 +35,9 @@ import {
   type WaitRecord,
   waitsPrefix,
 } from '@kvd/store-protocol';
-import type { ReadOptions } from '../../options.js';
 import { op } from '../../txn.js';
 import type { Dispatch } from '../dispatch.js';
-import type { QueueClient } from '../operations.js';
+import { historyReader } from '../history-reader.js';
 import { LINEARIZABLE, retryTransient } from '../retry.js';
 import type { CallIds } from './call-ids.js';
 
@@ -49,17 +47,6 @@ const SMALL_STEP_CHARACTERS_MAX = VALUE_BYTES_MAX / 8;
 const CALL_RECORDS_PER_COMMIT = 64;
 
 type Commit = (operations: readonly TxnOperation[]) => Promise<number>;
-
-export function historyReader(
-  kv: QueueClient,
-  options: ReadOptions & { readonly revision?: number },
-): HistoryReader {
-  return async function* read(range) {
-    const entries = 'key' in range ? [await kv.get(range.key, options)] : kv.scan({ ...options, ...range });
-    for await (const entry of entries)
-      if (entry !== undefined) yield { key: entry.key, value: entry.text(), modRevision: entry.modRevision };
-  };
-}
 
 export class HistoryStore {
   /** The highest number among the job's step keys. */
