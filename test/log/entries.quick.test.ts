@@ -32,7 +32,7 @@ test('every replica yields what apply() got, with rejected commands and without 
     second.submit(3, PATIENT),
   ]);
   await first.submit(4, PATIENT);
-  const expected = machine.applied.map((context, at) => ({
+  const expected = machine.applied.map(({ emit: _emit, ...context }, at) => ({
     ...context,
     command: [1, -2, 3, 4][at],
     ...(at === 0 && { id: 'a' }),

@@ -55,7 +55,7 @@ test(`a replay to any index gives the state that the live machine had there (KVD
       backup,
       machine,
       toIndex,
-      onApplied: (each) => applied.push(each),
+      onApplied: ({ result: _result, events: _events, ...entry }) => applied.push(entry),
     });
     t.strictSame([replay.index, machine.state.digest], [toIndex, digest], `index ${toIndex}`);
     t.strictSame(applied, live.slice(machine.restoredAt ?? 0, toIndex));

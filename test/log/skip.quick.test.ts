@@ -236,7 +236,7 @@ test('a machine with its own storage is restored after the original commands, an
   await log.close();
   const machine = new StoredCounter();
   const reported: number[] = [];
-  const onApplied = ({ index }: ApplyContext) => reported.push(index);
+  const onApplied = ({ index }: { index: number }) => reported.push(index);
   const replay = await replayLog({ data: dataOf(1), machine, skip: [5, 2], onApplied });
   t.strictSame(
     [replay.index, machine.applied.map(({ index }) => index), reported],

@@ -52,6 +52,8 @@ export const LOG_CAPABILITIES = {
   'listed-migrations': 14,
   /** The founders of a cluster of `kvd/log` compare their initial states, and choose one. */
   'one-initial-state': 14,
+  /** The log of `kvd/log` has the events that commands have emitted, and its replicas serve them to clients. */
+  events: 14,
   /** A replica of `kvd/log` takes the requests of clients that cancel a query. */
   'query-cancellation': 14,
   /** A replica of `kvd/log` sends a copy of its state to a client. */

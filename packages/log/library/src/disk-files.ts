@@ -5,7 +5,7 @@
  * the folder of the snapshots. Such a file is written like any other, and then moved. It counts in either place.
  */
 import { randomUUID } from 'node:crypto';
-import { closeSync, openSync, writeSync } from 'node:fs';
+import { closeSync, fsyncSync, openSync, writeSync } from 'node:fs';
 import { type FileHandle, mkdir, open, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { ReadSource } from '@kvd/log-core';
@@ -23,6 +23,7 @@ import {
   FileReader,
   isUnreadable,
   StoreError,
+  syncDirectory,
   syncDirectoryAsync,
   syncFile,
   syncFileData,
@@ -173,6 +174,15 @@ class DiskUnsyncedFile implements UnsyncedFile {
       writeSync(this.#descriptor, bytes);
     } catch {
       // The caller does not rely on these bytes.
+    }
+  }
+
+  sync(): void {
+    try {
+      if (this.#descriptor !== null) fsyncSync(this.#descriptor);
+      syncDirectory(dirname(this.path));
+    } catch {
+      // The replica learns of a failing disk from its log.
     }
   }
 

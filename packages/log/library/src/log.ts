@@ -6,7 +6,9 @@ import type {
   AddMemberOptions,
   BackupOptions,
   CallOptions,
+  CommandEvents,
   EntriesOptions,
+  EventsOptions,
   LeaderTask,
   LogEntry,
   MachineStatus,
@@ -42,6 +44,7 @@ interface RunningHost<Command, Result> {
     'submit' | 'read' | 'whileLeader' | 'backup' | 'addMember' | 'removeMember' | 'transferLeadership'
   > & {
     entries(options?: EntriesOptions<boolean>): AsyncGenerator<UncertainLogEntry<Command>>;
+    events(options?: EventsOptions): AsyncGenerator<CommandEvents>;
     status(): MachineStatus;
     observer: { isActive(): boolean; onApplied(index: number): void } | null;
   };
@@ -57,7 +60,7 @@ interface RunningHost<Command, Result> {
  * One replica of a replicated log, as returned by {@link openLog}. Its methods work at any replica, not only at the leader.
  * Once it is closed, all but `status()` and `close()` fail with KVD_CLOSED.
  */
-export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEvents> {
+export class Log<Command = unknown, Result = unknown, Event = unknown> extends EventEmitter<LogEvents> {
   /** The id of this replica. */
   readonly id: number;
   /** The HOST:PORT at which peers reach this replica, or null if it has no port. */
@@ -142,6 +145,19 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
   entries(options: EntriesOptions<boolean>): AsyncGenerator<UncertainLogEntry<Command>>;
   entries(options?: EntriesOptions<boolean>): AsyncGenerator<UncertainLogEntry<Command>> {
     return this.#host.replica.entries(options);
+  }
+
+  /**
+   * Yields the events that `apply()` has emitted, one item for each command that has any, in order, and then waits for more. An index has
+   * the same events at every replica and at every time. So a consumer that stores its last index with its own changes gets each exactly once.
+   *
+   * @example
+   * for await (const { index, events } of log.events({ from: 41 })) console.log(index, events);
+   *
+   * @throws KvdError as `entries()` does. KVD_COMPACTED means that events from that index on are gone, or that a restore has undone some.
+   */
+  events(options?: EventsOptions): AsyncGenerator<CommandEvents<Event>> {
+    return this.#host.replica.events(options) as AsyncGenerator<CommandEvents<Event>>;
   }
 
   /**

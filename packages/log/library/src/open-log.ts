@@ -27,6 +27,18 @@ import { readOptions } from './read-options.js';
 const REMEDY_IF_ALONE =
   'restore a backup with restoreLog(). replayLog() makes one of what is still readable, which inspectLog() shows. If the cluster does have other members, give join';
 
+/** Stands in if `apply` returns no promise. */
+type NoPromise = 'no promise';
+
+/** Refuses an `apply` that returns a promise. It infers what that resolves to, because a condition on `Result` would refuse generic code too. */
+type SynchronousApply<Promised> = {
+  readonly machine: {
+    apply(...args: never): Promise<Promised> | NonNullable<unknown> | null | undefined | void;
+  };
+} & ([Promised] extends [NoPromise]
+  ? unknown
+  : { readonly machine: { readonly apply: 'must be synchronous' } });
+
 /**
  * Starts a replica of a replicated log in this process. It keeps the process alive until it is closed.
  *
@@ -55,9 +67,9 @@ const REMEDY_IF_ALONE =
  *   KVD_UNAVAILABLE: the port is in use, or the replica was removed from its cluster. KVD_CLOSED: `signal` fired. If the
  *   machine fails during recovery, its exception is the error's `cause`. Nothing stays open after any of these.
  */
-export async function openLog<Command = unknown, Result = unknown>(
-  options: OpenLogOptions<Command, Result>,
-): Promise<Log<Command, Result>> {
+export async function openLog<Command = unknown, Result = unknown, Event = unknown, Promised = NoPromise>(
+  options: OpenLogOptions<Command, Result, Event> & SynchronousApply<Promised>,
+): Promise<Log<Command, Result, Event>> {
   /** What the start is waiting for: each address of `join`, or the replica's own. */
   const waits = new Map<string, string>();
   // The replica keeps the signal that it is given. This one never fires once the log is open.

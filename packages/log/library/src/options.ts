@@ -6,9 +6,9 @@ import type { ClientsOptions } from './clients/options.js';
 export type Pem = string | Uint8Array | readonly (string | Uint8Array)[];
 
 /** The options of {@link openLog}. With only `data` and `machine`, the log is a cluster of one without a port. */
-export interface OpenLogOptions<Command = unknown, Result = unknown> {
+export interface OpenLogOptions<Command = unknown, Result = unknown, Event = unknown> {
   /** The state machine. Every replica of a cluster must run the same one. */
-  readonly machine: Machine<Command, Result>;
+  readonly machine: Machine<Command, Result, Event>;
   /**
    * The data directory, which is created if necessary. The log keeps everything in the subdirectory `kvd-log`, so the
    * machine may keep files of its own beside that.
@@ -45,7 +45,7 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    * Makes the port also serve clients: `connectLog()`, HTTP and `kvctl log`. Beyond loopback, a client needs a certificate of the
    * cluster's CA, which gives it none of a replica's rights. It needs a port, but not `admin`. Default: no clients are served.
    */
-  readonly clients?: ClientsOptions | undefined;
+  readonly clients?: ClientsOptions<NoInfer<Event>> | undefined;
   /** Further host names by which HTTP clients and `kvctl` may call this replica without TLS, such as that of a Kubernetes Service. */
   readonly allowHost?: string | readonly string[] | undefined;
   /** Overrides the addresses of other replicas, for example to go through a proxy or a tunnel. */
@@ -121,8 +121,8 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    */
   readonly snapshotSlots?: number | undefined;
   /**
-   * This replica keeps at least this many bytes of the newest commands for `entries()`, whatever its snapshots cover. They
-   * cost only disk space. Default: 0, which keeps only what lagging replicas may need.
+   * This replica keeps at least this many bytes of the newest commands and events for `entries()` and `events()`, whatever its snapshots cover. They
+   * cost only disk space. Default: 1 GiB once the machine has emitted an event, and until then 0, which keeps only what lagging replicas may need.
    */
   readonly retainBytes?: number | undefined;
   /**

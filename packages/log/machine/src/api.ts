@@ -1,5 +1,5 @@
 /** The arguments and results of the calls of `kvd/log`. */
-import type { ApplyContext } from './machine.js';
+import type { CommandContext } from './machine.js';
 
 /** The options of every call that waits for the cluster. */
 export interface CallOptions {
@@ -45,7 +45,7 @@ export interface EntriesOptions<UnknownOutcomes extends boolean = false> {
 }
 
 /** A command, with the context that `apply()` has received. */
-export interface LogEntry<Command = unknown> extends ApplyContext {
+export interface LogEntry<Command = unknown> extends CommandContext {
   /** A copy of the command. */
   readonly command: Command;
   /** The `id` that was given to `submit()`, if any. */
@@ -58,6 +58,26 @@ export interface LogEntry<Command = unknown> extends ApplyContext {
 export interface UncertainLogEntry<Command = unknown> extends Omit<LogEntry<Command>, 'rejected'> {
   /** Undefined if the source cannot know, as for a command that a release before 0.10.0 has applied. */
   readonly rejected?: boolean | undefined;
+}
+
+/** The options of `log.events()`. */
+export interface EventsOptions {
+  /** The index of the first command whose events are wanted. It may lie in the future. Default: the oldest command that this replica still has. */
+  readonly from?: number | undefined;
+  /** With false, the iteration ends with the events of the commands that were applied when it began. Default: true, which waits for more. */
+  readonly follow?: boolean | undefined;
+  /** Ends the iteration, which then fails with KVD_CLOSED. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** What one command has emitted. */
+export interface CommandEvents<Event = unknown> {
+  /** The index of the command. */
+  readonly index: number;
+  /** The `timeMs` that `apply()` has received. */
+  readonly timeMs: number;
+  /** Copies of its events, in their order. There is at least one. */
+  readonly events: readonly Event[];
 }
 
 /** The work of `log.whileLeader()`. It should end soon after the signal has fired. */

@@ -7,6 +7,7 @@ export {
   type Respond,
   type SessionRequest,
 } from './clients/client-submitter.js';
+export { Outbox } from './events/outbox.js';
 export { ClosedReplica } from './inspection/closed-replica.js';
 export { inspectBackup, inspectReplica, inspectSource } from './inspection/inspect.js';
 export { replay } from './inspection/replay.js';

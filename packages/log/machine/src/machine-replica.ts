@@ -21,17 +21,21 @@ import {
   messageOf,
   withCause,
 } from '@kvd/protocol';
+import { decodeEvents, type EncodedEvents } from '@kvd/protocol/machine';
 import type {
   AddMemberOptions,
   BackupOptions,
   CallOptions,
+  CommandEvents,
   EntriesOptions,
+  EventsOptions,
   LeaderTask,
   MachineStatus,
   ReadContext,
   SubmitOptions,
   UncertainLogEntry,
 } from './api.js';
+import { checkCallOptions } from './calls/call.js';
 import { LeaderTasks } from './calls/leader-tasks.js';
 import { MemberChanges } from './calls/member-changes.js';
 import { StopNotices } from './calls/stop-notices.js';
@@ -133,7 +137,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         snapshotIntervalMs: Number.POSITIVE_INFINITY,
       },
       { ...ports, state: port, listeners: this.createListeners() },
-      this.createService(options),
+      this.createService(),
     );
     this.handle = this.log.handle;
     const whyNotReady = (): string => this.log.status().whyNotReady ?? '';
@@ -189,7 +193,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     this.ports.listeners?.onUnrepairedDamage?.(message ?? unrepaired.log ?? unrepaired.index);
   }
 
-  private createService({ retainBytes = 0 }: MachineOptions): LogService {
+  private createService(): LogService {
     return {
       codec: machinePeerCodec,
       onForwarded: (_from, { forwardId, request }: ForwardedRequest<Request>, sink) =>
@@ -240,8 +244,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       slotUrgency: () => (this.waiters.length > 0 || this.mode.awaitsSlots ? 'apply' : 'none'),
       retainFrom: () =>
         Math.min(
-          retainBytes > 0 && this.state !== null
-            ? this.state.commands.slotOfLast(retainBytes)
+          this.state !== null && this.state.retainBytes > 0
+            ? this.state.commands.slotOfLast(this.state.retainBytes)
             : Number.POSITIVE_INFINITY,
           this.ports.retainFrom?.() ?? Number.POSITIVE_INFINITY,
         ),
@@ -292,6 +296,20 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     yield* this.requireService().entries.entries(options, () => this.checkOpen()) as AsyncGenerator<
       UncertainLogEntry<Command>
     >;
+  }
+
+  async *events(options: EventsOptions = {}): AsyncGenerator<CommandEvents> {
+    for await (const commands of this.encodedEvents(options))
+      for (const command of commands) {
+        this.checkOpen();
+        if (options.signal?.aborted === true) checkCallOptions('events()', { signal: options.signal });
+        yield decodeEvents(command);
+      }
+  }
+
+  /** Yields the commands that are at hand together. Readers share their bytes. */
+  async *encodedEvents(options: EventsOptions): AsyncGenerator<readonly EncodedEvents[]> {
+    yield* this.requireService().events.read(options, () => this.checkOpen());
   }
 
   /** Takes a request of a remote client. @throws KvdError, in which case `respond` is not called */

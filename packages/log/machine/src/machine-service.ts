@@ -3,12 +3,14 @@ import type { Divergence, LogHandle } from '@kvd/log-core';
 import type { Identity, Member, Slot } from '@kvd/paxos';
 import { IDEMPOTENCY_TTL_MS, KvdError, supports } from '@kvd/protocol';
 import { EntryReader } from './calls/entry-reader.js';
+import { EventReader } from './calls/event-reader.js';
 import { OutcomeFinder } from './calls/outcome-finder.js';
 import { Reader } from './calls/reader.js';
 import type { SentGroups } from './calls/sent-groups.js';
 import { Submitter } from './calls/submitter.js';
 import { ClientSubmitter } from './clients/client-submitter.js';
 import { DivergenceReports } from './peers/divergence-reports.js';
+import { EventPublisher } from './event-publisher.js';
 import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import type { MachineMode } from './machine-mode.js';
@@ -28,6 +30,8 @@ import type { Message } from './wire.js';
 
 /** A replica that diverges again within this time of its repair stops. */
 const PROBATION_MS = 10 * 60_000;
+/** Commands wait while the leader has more events to publish. */
+const OUTBOX_BYTES_MAX = 32 * 1024 * 1024;
 
 export interface MachineServiceDependencies {
   readonly log: LogHandle;
@@ -56,11 +60,13 @@ export class MachineService implements MachineMode {
   readonly clients: ClientSubmitter;
   readonly reader: Reader;
   readonly entries: EntryReader;
+  readonly events: EventReader;
   readonly backups: Backups;
   readonly leaderTerm: LeaderTerm;
   readonly agreement: OutcomeAgreement;
   readonly archive: ArchiveRecords;
   readonly founding: Founding;
+  private readonly publisher: EventPublisher;
   private readonly scrubber: FileScrubber;
   private readonly indexRepairer: IndexRepairer;
   private readonly versions: VersionManager;
@@ -96,6 +102,8 @@ export class MachineService implements MachineMode {
     this.agreement = new OutcomeAgreement(log, state);
     this.archive = new ArchiveRecords(log, state, this.agreement);
     this.entries = new EntryReader(log, state, this.indexRepairer, this.agreement, this.reader);
+    this.events = new EventReader(log, state, this.entries);
+    this.publisher = new EventPublisher(log, state, leaderTerm);
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);
@@ -110,6 +118,7 @@ export class MachineService implements MachineMode {
   get holdsCommands(): boolean {
     return (
       this.versions.holdsCommands ||
+      this.deps.state.driver.outbox.bytes > OUTBOX_BYTES_MAX ||
       (this.deps.state.metadata.head.index === 0 && this.founding.holdsCommands)
     );
   }
@@ -169,6 +178,7 @@ export class MachineService implements MachineMode {
     if (hasDecidedAlone) this.agreement.decideAlone();
     // No peer has the only voter's outcomes, and a machine with its own storage computes none again. Others write on each tick.
     if (hasDecidedAlone || state.driver.hasOwnStorage) this.flushJournal();
+    if (state.driver.outbox.pending.length > 0) this.publisher.pump();
     this.submitter.pump();
     this.clients.pump();
     this.reader.pump();
@@ -191,6 +201,7 @@ export class MachineService implements MachineMode {
     this.finder.tick(nowMs);
     this.indexRepairer.tick();
     this.entries.tick(nowMs);
+    this.publisher.tick();
     this.archive.tick();
     this.proposeIdRetention();
     this.requestReadIndex();

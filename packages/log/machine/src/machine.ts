@@ -2,7 +2,7 @@
 export { Rejection } from '@kvd/protocol/machine';
 
 /** What the log says about a command. It is the same on every replica, and in every replay. */
-export interface ApplyContext {
+export interface CommandContext {
   /**
    * Counts commands from 1, including those that `apply()` rejects. The only gaps follow a restore or a recovery, after which
    * indexes have 16 digits. They are always safe integers, so store them in 64 bits.
@@ -15,6 +15,17 @@ export interface ApplyContext {
   readonly timeMs: number;
   /** The version of `apply()` whose rules this command follows. */
   readonly version: number;
+}
+
+/** The second argument of `apply()`. */
+export interface ApplyContext<Event = unknown> extends CommandContext {
+  /**
+   * Adds an event to this command, for the consumers of `events()`. It may be any value that a command may hold, of up to 16 MiB, and
+   * is encoded at the call. The events of one command may have 256 MiB. A rejected command has none, whatever it has emitted.
+   *
+   * It throws if the value cannot be encoded, or if `apply()` has returned. A machine with storage of its own calls it before it commits.
+   */
+  readonly emit: (event: Event) => void;
 }
 
 /** The position of a state in the log. */
@@ -51,14 +62,14 @@ export type SnapshotChunks = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
  * initial state, which most of its initial members have, and every other replica is restored from a peer. Later starts restore it from a snapshot, unless
  * it has `durableIndex()`. One machine serves one open log.
  */
-export interface Machine<Command = unknown, Result = unknown> {
+export interface Machine<Command = unknown, Result = unknown, Event = unknown> {
   /**
    * Executes a command. It must be synchronous, and depend only on the state and its arguments.
    *
    * To refuse the command, throw a {@link Rejection} before changing anything. Any other exception stops this replica.
    * The command stays in the log, and is applied again at the next start.
    */
-  apply(command: Command, context: ApplyContext): Result;
+  apply(command: Command, context: ApplyContext<Event>): Result;
   /**
    * Lets many commands share one transaction of a database. It must be synchronous, and call `run` exactly once. That calls
    * `apply()` for one or more commands, and returns the index of the last. Which commands share a call differs between

@@ -21,6 +21,8 @@ export interface MachineFiles {
 export interface UnsyncedFile {
   /** The bytes survive the end of the process, but perhaps not a power failure. */
   append(bytes: Uint8Array): void;
+  /** Blocks until the file and the bytes so far would survive a power failure. */
+  sync(): void;
   close(): void;
 }
 
@@ -42,7 +44,7 @@ export interface DraftFile {
 }
 
 export interface MachineOptions extends Omit<LogOptions, 'snapshotIntervalMs' | 'witness'> {
-  /** The log keeps at least this many bytes of the newest commands. Default: 0. */
+  /** The log keeps at least this many bytes of the newest commands and events. Default: 0, or 1 GiB once there are events. */
   readonly retainBytes?: number | undefined;
   /** How long ids are remembered while this replica leads. Default: an hour. */
   readonly idRetentionMs?: number | undefined;

@@ -43,11 +43,11 @@ export function sendRequest(log: LogHandle, request: Request, done: (response: R
 }
 
 /** Has this replica propose an entry. It is neither forwarded nor repeated. `done` follows, whatever became of it. */
-export function proposeHere(log: LogHandle, entry: Entry, done: () => void): void {
+export function proposeHere(log: LogHandle, entry: Entry, done: (hasTakenEffect: boolean) => void): void {
   const command = encodeAs(entryCodec, entry);
   const request = createRequest(
     log,
-    { reply: done },
+    { reply: (_id, response) => done(response.type === 'result' && response.result) },
     0,
     { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command },
     true,

@@ -24,7 +24,7 @@ import {
   Union,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
-import { OUTCOME_BYTES_MAX, sessionFields } from '@kvd/protocol/machine';
+import { eventChunkCodec, OUTCOME_BYTES_MAX, sessionFields } from '@kvd/protocol/machine';
 import { pageCodec } from './command-index/index-records.js';
 import type { RecordedMigrations } from './driver/migrations.js';
 import { runsCodec } from './outcomes/outcome-runs.js';
@@ -104,6 +104,8 @@ const ENTRIES = {
     9,
     { version, preparedSlot: uint('slot'), migrations: list('migrations', MIGRATIONS_MAX, version) },
   ],
+  /** A chunk of the leader's outbox (published-events.ts). Requires the capability `events`. */
+  events: [13, { after: uint('index'), lastIndex: uint('index'), chunk: eventChunkCodec }],
   /** The founders whose initial state is the cluster's (founding.ts). Requires the capability `one-initial-state`. */
   'initial-state': [12, { founders: list('founders', MEMBERS_MAX, uint('replica id')) }],
   /** The sessions of remote clients (client-sessions.ts). They require the capability `client-sessions`. */
@@ -131,6 +133,9 @@ export type Group = OneOf<typeof ENTRIES, 'group' | 'stamped-group'>;
 export type VersionChange = OneOf<typeof ENTRIES, 'set-version' | 'migrate-to-version' | 'begin-version'>;
 export type ClientGroup = OneOf<typeof ENTRIES, 'client-group'>;
 export const entryCodec = new Union<Entry>('entry', ENTRIES);
+
+/** Tells an encoded entry's type without decoding it. The type's number follows the header of a short array. */
+export const isEventsEntry = (bytes: Uint8Array): boolean => bytes[1] === ENTRIES.events[0];
 
 /** A list of commands that were encoded when they were submitted. */
 const encodedCommands: Codec<{ readonly count: number; readonly bytes: Uint8Array }> = codec(

@@ -114,10 +114,14 @@ export type {
   LogClient,
   LogClientEntry,
   UncertainLogClientEntry,
+  LogClientEvents,
   LogEntriesOptions,
+  LogEventsOptions,
   LogSubmitOptions,
 } from './log/log-client.js';
 export type { LogSnapshot } from './log/snapshot-reader.js';
+export type { LogService, ServiceClient } from './log/service-types.js';
+export type { Rejection } from '@kvd/protocol/machine';
 export type { MirrorChange } from './mirror/latest-changes.js';
 export type { Mirror, MirrorOptions } from './mirror/mirror.js';
 export { CONNECT_OPTIONS, parseEndpoints, tlsFor } from './checks.js';

@@ -190,6 +190,8 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'log entries --from': 'test/log/client-port.test.ts',
   'log entries --to-end': 'test/log/client-port.test.ts',
   'log entries --unknown-outcomes': 'test/log/client-port.test.ts',
+  'log events --from': 'test/log/events.test.ts',
+  'log events --to-end': 'test/log/events.test.ts',
   'log --limit': { words: ['log', 'o/1'], option: ['--limit', '1'] },
   'log --last': { words: ['log', 'o/1'], option: ['--last', '1'] },
   'blame --all': { words: ['blame', 'o/1'], option: ['--all'] },

@@ -28,6 +28,7 @@ import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 import { type ClientHello, clientHelloFields, type Welcome, welcomeFields } from '../requests/handshake.js';
 import { errorFields, readHello } from '../requests/log-requests.js';
+import { eventChunkCodec } from './events.js';
 import { OUTCOME_BYTES_MAX } from './outcome.js';
 
 export const LOG_CLIENT_PATH = '/log/client';
@@ -135,6 +136,8 @@ const REQUESTS = {
   'cancel-query': [7, { query: uint('request id') }],
   /** Asks for the next page of a copy of the state. `from` counts the chunks so far. Requires the capability `client-snapshots`. */
   'read-snapshot': [8, { reader: uint('reader'), from: uint('chunks') }],
+  /** Like `read-entries`. Requires the capability `events`. */
+  'read-events': [9, { reader: uint('reader'), from: uint('index'), follow: bool('follow') }],
 } as const;
 
 const RESPONSES = {
@@ -147,6 +150,15 @@ const RESPONSES = {
   error: [4, { ...errorFields, index: uint('index'), nextIndex: uint('next index') }],
   /** A page is empty while the snapshot is being written. */
   chunks: [5, { chunks: list('chunks', PAGE_ENTRIES_MAX, chunkCodec), isLast: bool('is last') }],
+  /** `next` is the `from` of the following request. It is the index of a command whose parts are incomplete so far. */
+  events: [
+    6,
+    {
+      chunks: list('chunks', PAGE_ENTRIES_MAX, eventChunkCodec),
+      next: uint('index'),
+      isLast: bool('is last'),
+    },
+  ],
 } as const;
 
 export type ClientRequest<Type extends keyof typeof REQUESTS = keyof typeof REQUESTS> = OneOf<

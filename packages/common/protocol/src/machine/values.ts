@@ -29,6 +29,9 @@ export interface ValueLimits {
   readonly depthMax: number;
 }
 
+/** Marks a function that is omitted from objects, so that a value may contain the context of `apply()`, which has `emit`. */
+export const NOT_DATA = Symbol('not data');
+
 const DEPTH_MAX = 100;
 const COMMAND_LIMITS: ValueLimits = { bytesMax: VALUE_BYTES_MAX, depthMax: DEPTH_MAX };
 /** The MessagePack extension type of a string in UTF-16. */
@@ -356,6 +359,7 @@ function toEncodable(value: unknown, conversion: Conversion, depth: number): unk
   const copy: Record<string, unknown> = {};
   for (const name of Object.keys(value)) {
     const field = (value as Record<string, unknown>)[name];
+    if (typeof field === 'function' && NOT_DATA in field) continue;
     conversion.size.addField(name, field);
     if (name === '__proto__' || !survivesUtf8(name))
       throw notEncodable(conversion.what, `a field named ${JSON.stringify(name)}`);

@@ -8,7 +8,7 @@ import type { Admission } from './admission.js';
 const BOUNDS_SECONDS = [
   0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5,
 ];
-const CALL_TYPES = ['submit', 'query', 'entries'] as const;
+const CALL_TYPES = ['submit', 'query', 'entries', 'events'] as const;
 
 export interface ClientMetricSources {
   readonly admission: Admission;
@@ -16,7 +16,7 @@ export interface ClientMetricSources {
 }
 
 export class ClientMetrics {
-  readonly calls = { submit: 0, query: 0, entries: 0 };
+  readonly calls = { submit: 0, query: 0, entries: 0, events: 0 };
   readonly bytes = { in: 0, out: 0 };
   private readonly errors: Partial<Record<ErrorCode, number>> = {};
   private readonly duration = new Histogram(
@@ -35,7 +35,7 @@ export class ClientMetrics {
       ],
       [
         'kvd_machine_client_calls_total type',
-        'Commands and queries that clients have sent, with their retries, and entries that were sent to them',
+        'Commands and queries that clients have sent, with their retries, and entries and events that were sent to them',
         () => byName(CALL_TYPES, (type) => this.calls[type]),
       ],
       [
@@ -60,7 +60,7 @@ export class ClientMetrics {
       ],
       [
         'kvd_machine_client_readers',
-        'Clients that are reading entries',
+        'Clients that are reading entries or events',
         ({ admission }) => admission.readers.total,
       ],
       [

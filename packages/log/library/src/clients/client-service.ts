@@ -93,8 +93,27 @@ export class ClientService {
     });
   }
 
+  /** Asks the application's filter. @throws KvdError KVD_FORBIDDEN if that fails */
+  allowsEvent(event: unknown, caller: Caller): boolean {
+    let answer: unknown;
+    try {
+      answer = this.#options.events?.(event, caller);
+    } catch (error) {
+      throw new KvdError('KVD_FORBIDDEN', this.#failures.errorFor(error, 'clients.events', caller).message);
+    }
+    if (typeof answer !== 'object' || !isPromise(answer)) return answer === true;
+    throw new KvdError('KVD_FORBIDDEN', `the events cannot be read${mistakeIn(answer, 'clients.events')}`);
+  }
+
   #checkMayRead(caller: Caller, guard: CursorSource<unknown, unknown>['guard']): void {
     const name = `clients.${guard}`;
+    if (guard === 'events') {
+      if (this.#options.events !== undefined) return;
+      throw new KvdError(
+        'KVD_FORBIDDEN',
+        `the replica has no option ${name}, which chooses the events of a caller`,
+      );
+    }
     let answer: unknown;
     try {
       answer = this.#options[guard] === undefined ? false : this.#options[guard](caller);

@@ -11,6 +11,7 @@ import {
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import type { Client, ClientService } from './client-service.js';
 import { entrySource, SNAPSHOT_SOURCE } from './cursor-sources.js';
+import { asChunks, eventSource } from './event-source.js';
 import { IDLE_PAGE_MS, type Page, type PageCursor } from './page-cursor.js';
 
 /** A reader that asks for no page for this long is closed. */
@@ -18,7 +19,7 @@ const READER_IDLE_MS = 30_000;
 /** What an entry takes besides its command and its id. */
 const ENTRY_OVERHEAD_BYTES = 40;
 
-export type PageRequest = ClientRequest<'read-entries' | 'read-snapshot'>;
+export type PageRequest = ClientRequest<'read-entries' | 'read-events' | 'read-snapshot'>;
 
 interface Reader {
   readonly type: PageRequest['type'];
@@ -52,6 +53,16 @@ export class ConnectionReaders {
         );
         service.metrics.calls.entries += entries.length;
         return { type: 'entries', entries, isLast };
+      }
+      case 'read-events': {
+        const options = { ...(from > 0 && { from }), follow: request.follow };
+        const nextAfter = (items: readonly { next: number }[]): number => items.at(-1)?.next ?? from;
+        const { items, isLast } = await this.#nextPage(
+          request,
+          () => service.openCursor(client, eventSource(service, client.caller, options, asChunks)),
+          nextAfter,
+        );
+        return { type: 'events', chunks: items.map(({ bytes }) => bytes), next: nextAfter(items), isLast };
       }
       case 'read-snapshot': {
         const open = () => {

@@ -31,12 +31,14 @@ import { pathOf, timeoutOf } from '../admin/request.js';
 import { CALL_OVERHEAD_BYTES } from './admission.js';
 import { type Client, type ClientService, errorForClient } from './client-service.js';
 import { type CursorOptions, entrySource } from './cursor-sources.js';
-import { IDLE_PAGE_MS } from './page-cursor.js';
+import { asMessages, eventSource } from './event-source.js';
+import { type CursorSource, IDLE_PAGE_MS } from './page-cursor.js';
 
 const PREFIX = '/v1/log/';
 const COMMANDS_PATH = '/v1/log/commands';
 const QUERIES_PREFIX = '/v1/log/queries/';
 const ENTRIES_PATH = '/v1/log/entries';
+const EVENTS_PATH = '/v1/log/events';
 const JSON_HEADERS = { 'Content-Type': 'application/json' };
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
@@ -53,17 +55,23 @@ export function isClientRequest(request: IncomingMessage): boolean {
 export async function respondToClient(call: HttpCall): Promise<void> {
   const { request, response, client, service } = call;
   const path = pathOf(request);
-  if (path !== COMMANDS_PATH && path !== ENTRIES_PATH && !path.startsWith(QUERIES_PREFIX))
+  const isStream = path === ENTRIES_PATH || path === EVENTS_PATH;
+  if (path !== COMMANDS_PATH && !isStream && !path.startsWith(QUERIES_PREFIX))
     throw new KvdError(
       'KVD_NOT_FOUND',
-      `there is no such route; use POST ${COMMANDS_PATH}, POST ${QUERIES_PREFIX}NAME or GET ${ENTRIES_PATH}`,
+      `there is no such route; use POST ${COMMANDS_PATH}, POST ${QUERIES_PREFIX}NAME, GET ${EVENTS_PATH} or GET ${ENTRIES_PATH}`,
     );
-  const method = path === ENTRIES_PATH ? 'GET' : 'POST';
+  const method = isStream ? 'GET' : 'POST';
   if (request.method !== method) {
     response.setHeader('Allow', method);
     throw new KvdError('KVD_METHOD_NOT_ALLOWED', `${path} takes only ${method}`);
   }
-  if (path === ENTRIES_PATH) return streamEntries(call);
+  if (path === ENTRIES_PATH)
+    return stream(call, entrySource(cursorOptionsOf(request, 'unknown_outcomes'), messageOfEntry));
+  if (path === EVENTS_PATH) {
+    const { from, follow } = cursorOptionsOf(request);
+    return stream(call, eventSource(service, client.caller, { from, follow }, asMessages));
+  }
   if (request.url !== path) parametersOf(request, []);
   const timeoutMs = timeoutOf(request);
   const body = await readBody(call, VALUE_BYTES_MAX);
@@ -198,39 +206,45 @@ function query(call: HttpCall, name: string, body: Buffer, timeoutMs: number): P
 }
 
 /** An error before the first page is thrown, and a later one is an event of type `ended`. */
-async function streamEntries(call: HttpCall): Promise<void> {
-  const { service, client, request, response } = call;
-  const cursor = service.openCursor(client, entrySource(cursorOptionsOf(request), eventOf));
-  const stream = new EventStream(call);
+async function stream<Value>(
+  call: HttpCall,
+  source: CursorSource<{ readonly text: string }, Value>,
+): Promise<void> {
+  const { service, client, response } = call;
+  const cursor = service.openCursor(client, source);
+  const messages = new EventStream(call);
+  let text = '\n\n';
   response.once('close', () => cursor.close());
   try {
     // The headers do not wait for a command.
-    for (let waitMs = 0; !stream.isClosed; waitMs = IDLE_PAGE_MS) {
+    for (let waitMs = 0; !messages.isClosed; waitMs = IDLE_PAGE_MS) {
       const { items, isLast } = await cursor.take(waitMs);
-      if (!response.headersSent) stream.begin({ Connection: 'close' });
-      const text = items.length > 0 ? items.join('') : ': keep-alive\n\n';
-      service.metrics.calls.entries += items.length;
+      if (!response.headersSent) messages.begin({ Connection: 'close' });
+      text = items.length > 0 ? items.map((item) => item.text).join('') : ': keep-alive\n\n';
+      if (source.guard === 'entries') service.metrics.calls.entries += items.length;
       service.countBytes('out', Buffer.byteLength(text));
-      const mayContinue = stream.write(text);
-      if (isLast) stream.end();
+      const mayContinue = messages.write(text);
+      if (isLast) messages.end();
       else if (!mayContinue) await drained(response);
     }
   } catch (error) {
     if (!response.headersSent) throw error;
-    stream.end(errorFieldsOf(errorForClient(error)));
+    // A client discards a message that the connection has cut off.
+    if (text.endsWith('\n\n')) messages.end(errorFieldsOf(errorForClient(error)));
+    else response.destroy();
   } finally {
     cursor.close();
   }
 }
 
-function eventOf(entry: UncertainLogEntry): readonly [string, number] {
+function messageOfEntry(entry: UncertainLogEntry): readonly [{ readonly text: string }, number] {
   const text = `id: ${entry.index}\ndata: ${valueToJson(entry)}\n\n`;
-  return [text, Buffer.byteLength(text)];
+  return [{ text }, Buffer.byteLength(text)];
 }
 
 /** A client that reconnects repeats its URL, and reports in Last-Event-ID how far it got. Some send an empty id until they have one. */
-function cursorOptionsOf(request: IncomingMessage): CursorOptions {
-  const parameters = parametersOf(request, ['from', 'follow', 'unknown_outcomes']);
+function cursorOptionsOf(request: IncomingMessage, ...otherNames: string[]): CursorOptions {
+  const parameters = parametersOf(request, ['from', 'follow', ...otherNames]);
   const flag = (name: string, fallback: boolean): boolean => {
     const text = parameters.get(name) ?? String(fallback);
     if (text === 'true' || text === 'false') return text === 'true';

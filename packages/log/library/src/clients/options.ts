@@ -22,7 +22,7 @@ export interface QueryContext extends ReadContext {
 }
 
 /** What a replica offers to `connectLog()`, to HTTP and to `kvctl log`. Give every replica the same. */
-export interface ClientsOptions {
+export interface ClientsOptions<Event = unknown> {
   /**
    * Validates a command before it is submitted. It must be synchronous, and admits only by returning true. Otherwise the client gets
    * KVD_BAD_REQUEST. To say why, throw: the client then gets the message, and the code of a KvdError. A command that was already
@@ -44,11 +44,16 @@ export interface ClientsOptions {
     | undefined;
   /** Returns true if the caller may read all commands, with `entries()`. Default: nobody may. */
   readonly entries?: ((caller: Caller) => boolean) | undefined;
+  /**
+   * Returns true if the caller may get this event, with `events()`. It must be synchronous, and should depend only on its arguments,
+   * because it runs whenever the event is read. An exception ends that reader with KVD_FORBIDDEN. Default: nobody may read events.
+   */
+  readonly events?: { filter(event: Event, caller: Caller): boolean }['filter'] | undefined;
   /** Returns true if the caller may copy the whole state, with `snapshot()`. Default: nobody may. */
   readonly snapshot?: ((caller: Caller) => boolean) | undefined;
 }
 
-const READ_GUARDS = ['entries', 'snapshot'] as const;
+const READ_GUARDS = ['entries', 'events', 'snapshot'] as const;
 const NAMES = ['check', 'queries', ...READ_GUARDS];
 
 /** @throws StartError */

@@ -19,7 +19,7 @@ export interface Page<Item> {
 
 export interface CursorSource<Item, Value> {
   /** The member of the option `clients` that says who may read it. */
-  readonly guard: 'entries' | 'snapshot';
+  readonly guard: 'entries' | 'events' | 'snapshot';
   /** False if it waits for more. */
   readonly hasEnd: boolean;
   open(replica: MachineReplica, signal: AbortSignal): AsyncIterable<Value>;

@@ -1,5 +1,5 @@
 /** Declares and documents the options of inspectLog(), storedEntries() and replayLog(). */
-import type { LogEntry, Machine } from '@kvd/machine';
+import type { Machine, ReplayedEntry } from '@kvd/machine';
 
 /** The options of {@link inspectLog}. It takes one of `data`, `archive` and `backup`. */
 export interface InspectLogOptions {
@@ -31,9 +31,10 @@ export interface StoredEntriesOptions<UnknownOutcomes extends boolean = false> {
 }
 
 /** The options of {@link replayLog}. It takes `data` or `archive`, a `backup`, or both. */
-export interface ReplayLogOptions<Command = unknown, Result = unknown> extends InspectLogOptions {
+export interface ReplayLogOptions<Command = unknown, Result = unknown, Event = unknown>
+  extends InspectLogOptions {
   /** A machine in its initial state. If it has `durableIndex()`, that must be 0. */
-  readonly machine: Machine<Command, Result>;
+  readonly machine: Machine<Command, Result, Event>;
   /** Stops after this command. Default: the last committed one. */
   readonly toIndex?: number | undefined;
   /** In place of `toIndex`, stops after the last command whose `timeMs` is at most this. The source must reach that time. */
@@ -45,6 +46,6 @@ export interface ReplayLogOptions<Command = unknown, Result = unknown> extends I
    * The log does not store results. So to find `changed`, the machine first applies the original commands, and is then restored.
    */
   readonly skip?: readonly number[] | undefined;
-  /** Called after each command that `apply()` has received, also a rejected one, but not for the original commands of `skip`. The replay waits for a promise that it returns. */
-  readonly onApplied?: ((entry: LogEntry<Command>) => unknown) | undefined;
+  /** Called after each command that `apply()` has received, also a rejected one, with its `result` and its `events`, but not for the original commands of `skip`. The replay waits for a promise that it returns. */
+  readonly onApplied?: ((entry: ReplayedEntry<Command, Event>) => unknown) | undefined;
 }

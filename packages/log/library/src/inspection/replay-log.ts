@@ -1,9 +1,9 @@
 /** Brings a new machine to an earlier state of a closed replica, an archive or a backup. */
 import {
   checkMachine,
-  type LogEntry,
   type Machine,
   type Replay,
+  type ReplayedEntry,
   replay,
   type ReplayTarget,
   type SlotSource,
@@ -43,13 +43,13 @@ const OPTION_NAMES = [
  *   backup or something that the target needs is damaged, the source cannot tell where the committed commands end, or `skip` needs an
  *   outcome that it lacks. An exception of `onApplied` is passed on.
  */
-export async function replayLog<Command, Result>(
-  options: ReplayLogOptions<Command, Result>,
-): Promise<Replay<Command>> {
+export async function replayLog<Command, Result, Event = unknown>(
+  options: ReplayLogOptions<Command, Result, Event>,
+): Promise<Replay<Command, Event>> {
   // JavaScript callers may pass no options at all.
   return withBackupStream(options?.backup, () =>
     replayFromSources(checkOptions(options as ReplayLogOptions)),
-  ) as Promise<Replay<Command>>;
+  ) as Promise<Replay<Command, Event>>;
 }
 
 function checkOptions(options: ReplayLogOptions): ReplayLogOptions {
@@ -90,7 +90,7 @@ async function replayFromSources(options: ReplayLogOptions): Promise<Replay> {
   const target = targetOf(options);
   const sources = new Sources(options.scratch);
   let isInCallback = false;
-  const report = async (entry: LogEntry): Promise<void> => {
+  const report = async (entry: ReplayedEntry): Promise<void> => {
     isInCallback = true;
     await onApplied?.(entry);
     isInCallback = false;

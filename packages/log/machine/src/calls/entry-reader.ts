@@ -7,7 +7,7 @@ import type { Slot, SlotEntry } from '@kvd/paxos';
 import { checkOptionNames, KvdError, messageOf, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
 import { decodeValue } from '@kvd/protocol/machine';
 import type { EntriesOptions, LogEntry, UncertainLogEntry } from '../api.js';
-import type { ApplyContext } from '../machine.js';
+import type { CommandContext } from '../machine.js';
 import { foreignPositionError } from '../metadata/index-jumps.js';
 import { type AppliedSlot, lackingIn, withOutcomesFrom } from '../command-index/index-records.js';
 import { ALL, type IndexRange, IndexSet } from '../outcomes/index-set.js';
@@ -25,6 +25,15 @@ const LOOK_UP_MS = 5_000;
 interface Waiter {
   readonly call: Call<unknown>;
   readonly isDone: () => boolean;
+}
+
+/** One iteration of entries() or events(). */
+export interface Reading {
+  /** The first command that is wanted. */
+  readonly firstIndex: number;
+  /** Throws once the iteration must end. */
+  readonly check: () => void;
+  readonly waitFor: (isDone: () => boolean) => Promise<void>;
 }
 
 export class EntryReader {
@@ -58,30 +67,58 @@ export class EntryReader {
     }
   }
 
-  private async *read(
-    options: EntriesOptions<boolean>,
-    checkOpen: () => void,
-  ): AsyncGenerator<UncertainLogEntry> {
+  /** Checks the options and the position of a reader. @throws KvdError */
+  async begin(name: string, options: EntriesOptions<boolean>, checkOpen: () => void): Promise<Reading> {
     const { state, epoch } = this;
-    const { commands } = state;
-    const { from, follow = true, unknownOutcomes = false, signal } = checkOptions(options);
-    const lastIndex = follow ? Number.POSITIVE_INFINITY : state.machineIndex;
+    const { from, follow = true, signal } = checkOptions(name, options);
     const check = (): void => {
       checkOpen();
       if (epoch.failure !== null) throw epoch.failure;
-      if (signal?.aborted === true) checkCallOptions('entries()', { signal });
+      if (signal?.aborted === true) checkCallOptions(name, { signal });
     };
     const waitFor = (isDone: () => boolean): Promise<void> => {
       check();
       return this.until(isDone, signal);
     };
     check();
+    if (from === undefined) await waitFor(() => !this.isBeginningPending);
+    else await this.refuseForeignPosition(from, follow, signal, waitFor);
+    const { jumps } = state.metadata;
+    const firstIndex = from === undefined ? jumps.begin(state.commands.firstIndex) : jumps.resume(from);
+    return { firstIndex, check, waitFor };
+  }
+
+  /** The first slot after `afterSlot` that can be read, and has this command or a later one. @throws KvdError */
+  async readableSlotFrom(from: number, afterSlot: Slot, { waitFor }: Reading): Promise<Slot | null> {
+    const { commands } = this.state;
+    for (let index = from; ;) {
+      index = this.state.metadata.jumps.begin(index);
+      if (index > commands.lastIndex) return null;
+      try {
+        const slots = (await this.readBatches(index, true, waitFor)).map(([applied]) => applied);
+        const found = slots.find(({ slot }) => slot > afterSlot);
+        if (found !== undefined) return found.slot;
+        index = Math.max(index, commands.firstIndex, (slots.at(-1)?.lastIndex ?? 0) + 1);
+      } catch (error) {
+        if (!(error instanceof KvdError) || error.nextIndex === undefined) throw error;
+        index = error.nextIndex;
+      }
+    }
+  }
+
+  private async *read(
+    options: EntriesOptions<boolean>,
+    checkOpen: () => void,
+  ): AsyncGenerator<UncertainLogEntry> {
+    const { state } = this;
+    const { commands, machineIndex } = state;
+    const { firstIndex, check, waitFor } = await this.begin('entries()', options, checkOpen);
+    const { from, follow = true, unknownOutcomes = false } = options;
+    const lastIndex = follow ? Number.POSITIVE_INFINITY : machineIndex;
     let mustBeginAtFirst = from === undefined;
-    if (mustBeginAtFirst) await waitFor(() => !this.isBeginningPending);
     const afterJump = (index: number): number =>
       mustBeginAtFirst ? state.metadata.jumps.begin(index) : state.metadata.jumps.resume(index);
-    if (from !== undefined) await this.refuseForeignPosition(from, follow, signal, waitFor);
-    let next = afterJump(from ?? commands.firstIndex);
+    let next = firstIndex;
     /** The peers have been asked for the outcomes before this index. */
     let askedTo = 0;
     while (next <= lastIndex) {
@@ -281,13 +318,17 @@ export class EntryReader {
   }
 
   private checkRetained(index: number, maySkip: boolean): boolean {
-    const { commands } = this.state;
-    if (index < commands.firstIndex && !maySkip)
-      throw new KvdError(
-        'KVD_COMPACTED',
-        `command ${index} is no longer in this replica's log, which begins at index ${commands.firstIndex}; the option retainBytes keeps more${this.state.metadata.jumps.all.length > 0 ? ', except what precedes a restore' : ''}`,
-      );
-    return index >= commands.firstIndex;
+    const isRetained = index >= this.state.commands.firstIndex;
+    if (!isRetained && !maySkip) throw this.compactedError(index);
+    return isRetained;
+  }
+
+  compactedError(index: number): KvdError {
+    const { commands, metadata } = this.state;
+    return new KvdError(
+      'KVD_COMPACTED',
+      `command ${index} is no longer in this replica's log, which begins at index ${commands.firstIndex}; the option retainBytes keeps more${metadata.jumps.all.length > 0 ? ', except what precedes a restore' : ''}`,
+    );
   }
 
   /** The batches of the first few slots. Above its chosenThrough, the log on disk may have values that have lost. */
@@ -312,7 +353,7 @@ export class EntryReader {
   }
 }
 
-function unreadable(index: number, cause: unknown): KvdError {
+export function unreadable(index: number, cause: unknown): KvdError {
   return withCause(
     new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${messageOf(cause)}`),
     cause,
@@ -325,8 +366,8 @@ export function holeError(index: number, reason: string, nextIndex: number): Kvd
 }
 
 /** @throws KvdError KVD_BAD_REQUEST */
-function checkOptions(options: EntriesOptions<boolean>): EntriesOptions<boolean> {
-  const { from, follow, unknownOutcomes, signal } = checkOptionNames('entries()', options, [
+function checkOptions(name: string, options: EntriesOptions<boolean>): EntriesOptions<boolean> {
+  const { from, follow, unknownOutcomes, signal } = checkOptionNames(name, options, [
     'from',
     'follow',
     'unknownOutcomes',
@@ -337,7 +378,7 @@ function checkOptions(options: EntriesOptions<boolean>): EntriesOptions<boolean>
   if (follow !== undefined && typeof follow !== 'boolean')
     throw new KvdError('KVD_BAD_REQUEST', 'follow must be true or false');
   checkUnknownOutcomes(unknownOutcomes);
-  if (signal !== undefined) checkCallOptions('entries()', { signal });
+  if (signal !== undefined) checkCallOptions(name, { signal });
   return options;
 }
 
@@ -370,7 +411,7 @@ export function* entriesOf(
 }
 
 export function entryOf(
-  { index, timeMs, version }: ApplyContext,
+  { index, timeMs, version }: CommandContext,
   { id, bytes }: EncodedCommand,
   rejected: boolean | undefined,
 ): UncertainLogEntry {

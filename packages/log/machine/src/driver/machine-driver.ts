@@ -3,7 +3,8 @@ import { hash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import { isPromise, isUint8Array } from 'node:util/types';
 import { KvdError, messageOf } from '@kvd/protocol';
-import { encodeValue, type Outcome } from '@kvd/protocol/machine';
+import { type EncodedEvents, encodeValue, type Outcome } from '@kvd/protocol/machine';
+import { Outbox } from '../events/outbox.js';
 import {
   type ApplyContext,
   type Machine,
@@ -99,6 +100,7 @@ export class MachineDriver {
   readonly migrations: MigrationTable;
   readonly hasMigrations: boolean;
   readonly oldestVersion: number;
+  readonly outbox = new Outbox();
   /** Ends the wait for durableIndex() and restore(), which cannot be stopped. A restore then counts as interrupted. */
   readonly abandoned = new AbortController();
 
@@ -161,20 +163,28 @@ export class MachineDriver {
 
   /** @throws MachineError */
   apply(command: unknown, context: ApplyContext): Outcome {
-    const { index, version } = context;
+    const { index, timeMs, version } = context;
+    const { outbox } = this;
     if (version < this.oldestVersion)
       throw new MachineError(
         `command ${index} needs version ${version} of apply(), but oldestVersion is ${this.oldestVersion}; run a program that has both until the newer one is in effect`,
         { index },
       );
     this.index = index;
+    outbox.isOpen = true;
+    let outcome: Outcome;
     try {
-      return { type: 'returned', value: synchronous(this.machine.apply(command, context)) };
+      outcome = { type: 'returned', value: synchronous(this.machine.apply(command, context)) };
     } catch (cause) {
-      if (cause instanceof Rejection)
-        return { type: 'failed', code: 'KVD_REJECTED', message: cause.message, cause };
-      throw new MachineError(`apply() failed at index ${index}`, { cause, index });
+      if (!(cause instanceof Rejection))
+        throw new MachineError(`apply() failed at index ${index}`, { cause, index });
+      outcome = { type: 'failed', code: 'KVD_REJECTED', message: cause.message, cause };
+    } finally {
+      outbox.isOpen = false;
     }
+    if (outbox.emitted.count > 0) outbox.endCommand(index, timeMs, outcome.type === 'returned');
+    outbox.index = index;
+    return outcome;
   }
 
   /** Runs `applyCommands`, which begins with command `index`, inside aroundApply(). @throws MachineError */
@@ -310,6 +320,7 @@ export class MachineDriver {
   async restore(
     snapshot: MachineSnapshot<AsyncIterable<Uint8Array>>,
     context: RestoreContext,
+    unpublished: EncodedEvents[],
   ): Promise<void> {
     await this.discard();
     usedMachines.add(this.machine);
@@ -325,6 +336,7 @@ export class MachineDriver {
     this.checkRestored(snapshot.hash, context);
     if (this.hasOwnStorage) await this.files.remove(RESTORING);
     this.index = context.index;
+    this.outbox.reset(context.index, unpublished);
     this.baseIndex = context.index;
     this.migratedVersion = context.version;
   }

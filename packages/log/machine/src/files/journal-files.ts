@@ -36,6 +36,10 @@ export class JournalFiles {
     this.current.append(encodeBlocks(blocks));
   }
 
+  sync(): void {
+    this.current?.sync();
+  }
+
   /** Ends the current file. Returns the argument for removeBefore(). */
   rotate(): number {
     this.current?.close();

@@ -1,6 +1,6 @@
-/** Keeps the results of a replay without `skip` in a file, and compares those of the replay with `skip`, in the same order. */
+/** Keeps the results and events of a replay without `skip` in a file, and compares those of the replay with `skip`, in the same order. */
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
-import { decodeValue, encodeValue, type Outcome } from '@kvd/protocol/machine';
+import { decodeValue, encodeValue, type Outcome, splitEvents } from '@kvd/protocol/machine';
 import type { DraftFile, MachineFiles } from '../ports.js';
 import { readRecords, writeRecords } from '../records.js';
 import type { ChangedCommand, CommandEffects } from './results.js';
@@ -10,18 +10,25 @@ const NAME = 'original-results';
 /** The encoded result in a list, which is empty for undefined. Null for a rejection, and if the result cannot be encoded. */
 type EncodedResult = Uint8Array | null;
 
+type EncodedEffects = readonly [result: EncodedResult, events: Uint8Array];
+
+/** The events of a command may exceed a record, so their pieces precede its result. */
+type StoredRecord = Uint8Array | { readonly result: EncodedResult };
+
 export class OriginalResults {
   readonly changed: ChangedCommand[] = [];
-  private unwritten: EncodedResult[] = [];
-  private uncompared: { index: number; command: Uint8Array; result: EncodedResult; rejection: unknown }[] =
+  private unwritten: StoredRecord[] = [];
+  private uncompared: { index: number; command: Uint8Array; effects: EncodedEffects; outcome: Outcome }[] =
     [];
   private draft: DraftFile | null = null;
-  private stored: AsyncGenerator<EncodedResult, void> | null = null;
+  private stored: AsyncGenerator<StoredRecord, void> | null = null;
 
   constructor(private readonly scratch: MachineFiles) {}
 
-  add(outcome: Outcome): void {
-    this.unwritten.push(encode(outcome));
+  add(outcome: Outcome, events: Uint8Array): void {
+    for (let at = 0; at < events.length; at += PAGE_BYTES_MAX)
+      this.unwritten.push(events.subarray(at, at + PAGE_BYTES_MAX));
+    this.unwritten.push({ result: encode(outcome) });
   }
 
   async flush(): Promise<void> {
@@ -37,27 +44,34 @@ export class OriginalResults {
   }
 
   /** Copies the result now, because a later command may change it. */
-  compareLater(index: number, command: Uint8Array, outcome: Outcome): void {
-    const rejection = outcome.type === 'failed' ? outcome.cause : undefined;
-    this.uncompared.push({ index, command, result: encode(outcome), rejection });
+  compareLater(index: number, command: Uint8Array, outcome: Outcome, events: Uint8Array): void {
+    this.uncompared.push({ index, command, effects: [encode(outcome), events], outcome });
   }
 
   async compare(): Promise<void> {
-    for (const { index, command, result, rejection } of this.uncompared.splice(0)) {
-      const original = (await this.stored?.next())?.value ?? null;
-      if (original !== null && result !== null && Buffer.compare(original, result) === 0) continue;
-      const after = result === null ? { result: rejection, events: [] } : effectsOf(result);
+    for (const { index, command, effects, outcome } of this.uncompared.splice(0)) {
+      const original = await this.nextOriginal();
+      if (original?.every((bytes, at) => isSame(bytes, effects[at] ?? null)) === true) continue;
       this.changed.push({
         index,
         command: decodeValue(command),
-        before: original && effectsOf(original),
-        after,
+        before: original?.[0] ? decode(original) : null,
+        after: decode(effects, outcome),
       });
     }
   }
 
   async close(): Promise<void> {
     await this.stored?.return();
+  }
+
+  private async nextOriginal(): Promise<EncodedEffects | null> {
+    for (const pieces: Uint8Array[] = []; ;) {
+      const record = (await this.stored?.next())?.value;
+      if (!record) return null;
+      if ('result' in record) return [record.result, Buffer.concat(pieces)];
+      pieces.push(record);
+    }
   }
 
   private async *chunks(): AsyncGenerator<Uint8Array> {
@@ -79,6 +93,18 @@ function encode(outcome: Outcome): EncodedResult {
   }
 }
 
-function effectsOf(bytes: Uint8Array): CommandEffects {
-  return { result: (decodeValue(bytes) as unknown[])[0], events: [] };
+function isSame(a: Uint8Array | null, b: Uint8Array | null): boolean {
+  return a !== null && b !== null && Buffer.compare(a, b) === 0;
+}
+
+function decode([result, events]: EncodedEffects, outcome?: Outcome): CommandEffects {
+  const rejection = outcome?.type === 'failed' ? outcome.cause : undefined;
+  return {
+    result: result === null ? rejection : (decodeValue(result) as unknown[])[0],
+    events: splitEvents(events).map(decodeValue),
+  };
+}
+
+export function effectsOf(outcome: Outcome, events: Uint8Array): CommandEffects {
+  return decode([encode(outcome), events], outcome);
 }

@@ -17,9 +17,9 @@ import { OutcomeTable } from '../outcomes/outcome-runs.js';
 import { captureMetadata, encodeSnapshot, findHash, machineBytesIn } from '../snapshots/snapshot-file.js';
 import type { EncodedCommand } from '../wire.js';
 import { type Base, type Bases, basesOf, bySlot, checkSameLineage, intactMetadataOf } from './bases.js';
-import { OriginalResults } from './original-results.js';
+import { effectsOf, OriginalResults } from './original-results.js';
 import { planReplay, type ReplayPlan, type ReplayTarget } from './replay-plan.js';
-import type { Replay } from './results.js';
+import type { Replay, ReplayedEntry } from './results.js';
 import { SkipList } from './skip.js';
 import { isHole, type Outcomes, outcomesIn, type SlotSource } from './source.js';
 import { StoredSnapshot } from './stored-snapshot.js';
@@ -31,10 +31,12 @@ export interface ReplayRequest {
   readonly target: ReplayTarget;
   /** The indexes of the commands to leave out. */
   readonly skip: readonly number[];
-  readonly onApplied: ((entry: LogEntry) => unknown) | null;
+  readonly onApplied: ((entry: ReplayedEntry) => unknown) | null;
   /** An empty directory, which is needed until the replay ends. */
   readonly scratch: MachineFiles;
 }
+
+const NO_EVENTS = new Uint8Array(0);
 
 /** The source of a replay that has only a backup. */
 const NO_SLOTS: SlotSource = {
@@ -104,7 +106,7 @@ async function restore(driver: MachineDriver, base: Base): Promise<Metadata> {
     const hash = await findHash(snapshot.blocks());
     const chunks = machineBytesIn(snapshot.blocks());
     try {
-      await driver.restore({ chunks, hash }, { index, version });
+      await driver.restore({ chunks, hash }, { index, version }, metadata.unpublished.splice(0));
     } finally {
       // A restore that fails may not have read to the end, which would close the file.
       await chunks.return(undefined);
@@ -132,9 +134,9 @@ async function applyOriginals(
   const { head } = metadata;
   const steps = applySlots(planned, metadata, {
     withhold: (index, outcomes) => skip.earlierRejection(index, outcomes),
-    onApplied: (_command, outcome, isContradicted) => {
+    onApplied: (_command, outcome, events, isContradicted) => {
       if (isContradicted) throw contradiction(head.index, { isRejected: true });
-      if (skip.affects(head.index)) originals.add(outcome);
+      if (skip.affects(head.index)) originals.add(outcome, events);
     },
     shouldYield: () => false,
   });
@@ -164,16 +166,20 @@ async function applyWithout(
   const { skip } = planned;
   const { head } = metadata;
   const rejected: number[] = [];
-  const unreported: LogEntry[] = [];
+  const unreported: ReplayedEntry[] = [];
   const steps = applySlots(planned, metadata, {
     withhold: (index, outcomes) => skip.withhold(index, outcomes),
-    onApplied: (command, outcome, isContradicted) => {
+    onApplied: (command, outcome, events, isContradicted) => {
       const isRejected = outcome.type === 'failed';
       // Only a skipped command explains another outcome (O2).
       if (isContradicted && head.index < skip.first) throw contradiction(head.index, { isRejected });
       if (isContradicted) rejected.push(head.index);
-      if (skip.affects(head.index)) originals.compareLater(head.index, command.bytes, outcome);
-      if (onApplied !== null) unreported.push(entryOf(head, command, isRejected) as LogEntry);
+      if (skip.affects(head.index)) originals.compareLater(head.index, command.bytes, outcome, events);
+      if (onApplied !== null)
+        unreported.push({
+          ...(entryOf(head, command, isRejected) as LogEntry),
+          ...effectsOf(outcome, events),
+        });
     },
     shouldYield: () => unreported.length > 0,
   });
@@ -187,7 +193,7 @@ async function applyWithout(
 interface Pass {
   withhold(index: number, outcomes: Outcomes): Outcome | null;
   /** Called after each command that the machine has got. `isContradicted`: only one of the machine and the cluster has rejected it. */
-  onApplied(command: EncodedCommand, outcome: Outcome, isContradicted: boolean): void;
+  onApplied(command: EncodedCommand, outcome: Outcome, events: Uint8Array, isContradicted: boolean): void;
   shouldYield(): boolean;
 }
 
@@ -205,6 +211,7 @@ async function* applySlots(
   const { head } = metadata;
   const isAtTarget = (): boolean => plan.isInsideBatch && head.index === plan.index;
   let original: Outcomes = new OutcomeTable();
+  const { outbox } = driver;
   let seenIndex = driver.index;
   const applier = createOfflineApplier({
     metadata,
@@ -214,7 +221,16 @@ async function* applySlots(
       // The machine gets neither a command that is withheld, nor the retry of an id.
       if (driver.index === seenIndex) return;
       seenIndex = driver.index;
-      pass.onApplied(command, outcome, original.get(head.index)?.isRejected === (outcome.type !== 'failed'));
+      const events = outbox.lastIndex === head.index ? outbox.pending.at(-1)?.bytes : undefined;
+      // A restored cluster has no history before its backup, so it could not deliver these events, and only needs their index.
+      metadata.publishedIndex = Math.max(metadata.publishedIndex, outbox.lastIndex);
+      outbox.dropThrough(head.index);
+      pass.onApplied(
+        command,
+        outcome,
+        events ?? NO_EVENTS,
+        original.get(head.index)?.isRejected === (outcome.type !== 'failed'),
+      );
     },
     shouldYield: () => isAtTarget() || pass.shouldYield(),
   });
@@ -241,7 +257,7 @@ function backupOf(driver: MachineDriver, metadata: Metadata): Readable {
   const machineBlocks = inBlocks(snapshot.chunks, PAGE_BYTES_MAX);
   async function* chunks(): AsyncGenerator<Buffer> {
     yield Buffer.from(BACKUP_MAGIC);
-    yield* encodeSnapshot(captureMetadata(metadata), machineBlocks, snapshot.hash);
+    yield* encodeSnapshot(captureMetadata(metadata, driver.outbox.pending), machineBlocks, snapshot.hash);
   }
   return Readable.from(chunks(), { objectMode: false });
 }

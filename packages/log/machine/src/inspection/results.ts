@@ -1,6 +1,6 @@
 /** The results of inspectLog() and replayLog(). */
 import type { Readable } from 'node:stream';
-import type { MemberStatus } from '../api.js';
+import type { LogEntry, MemberStatus } from '../api.js';
 
 /** What a closed replica's directory, or a backup, contains. Of a damaged source, it describes what is still readable. */
 export interface LogInspection {
@@ -32,33 +32,38 @@ export interface LogInspection {
 }
 
 /** What a command has done. */
-export interface CommandEffects {
+export interface CommandEffects<Event = unknown> {
   /** A copy of what `apply()` has returned, or the Rejection that it has thrown. Undefined also for a result that no command could hold. */
   readonly result: unknown;
-  /** Always empty in this release. */
-  readonly events: readonly unknown[];
+  /** Copies of its events. A rejected command has none. */
+  readonly events: readonly Event[];
 }
 
+/** What the `onApplied` of a replay gets. */
+export interface ReplayedEntry<Command = unknown, Event = unknown>
+  extends LogEntry<Command>,
+    CommandEffects<Event> {}
+
 /** A command that has other effects because an earlier one was skipped. */
-export interface ChangedCommand<Command = unknown> {
+export interface ChangedCommand<Command = unknown, Event = unknown> {
   /** Its index. */
   readonly index: number;
   /** A copy of the command. */
   readonly command: Command;
   /** What its caller was told. Null if the replay cannot tell: the result cannot be copied, or the machine has failed to repeat the original commands. */
-  readonly before: CommandEffects | null;
+  readonly before: CommandEffects<Event> | null;
   /** What it has done in this replay. */
-  readonly after: CommandEffects;
+  readonly after: CommandEffects<Event>;
 }
 
 /** The result of {@link replayLog}. */
-export interface Replay<Command = unknown> {
+export interface Replay<Command = unknown, Event = unknown> {
   /** The index of the last command of the replay. */
   readonly index: number;
   /** The indexes of the commands that had been accepted, and that the machine has rejected in this replay. Their callers were told otherwise. */
   readonly rejected: readonly number[];
-  /** With `skip`, each later command whose result differs from the original one, including those in `rejected`. */
-  readonly changed: readonly ChangedCommand<Command>[];
+  /** With `skip`, each later command whose result or events differ from the original ones, including those in `rejected`. */
+  readonly changed: readonly ChangedCommand<Command, Event>[];
   /**
    * Returns a backup of the machine for `restoreLog()`, with the version and the ids of commands at `index`. It calls the machine's
    * `snapshot()`, so do not change the machine before. Do not give it to `replayLog()` together with the directory: it may end inside a batch.

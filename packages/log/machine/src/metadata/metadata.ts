@@ -9,6 +9,7 @@ import {
 } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { type Decoded, record, supports, uint } from '@kvd/protocol';
+import type { EncodedEvents } from '@kvd/protocol/machine';
 import { Hash64 } from '@kvd/storage';
 import { ClientSessions } from '../deduplication/client-sessions.js';
 import { IdTable } from '../deduplication/id-table.js';
@@ -59,6 +60,10 @@ export class Metadata {
   skipChecksum = 0;
   /** True from the first version until the entry `initial-state` (founding.ts). No snapshot is taken meanwhile. */
   isFounding = false;
+  /** The last command whose events the log has, or 0. */
+  publishedIndex = 0;
+  /** The outbox of the snapshot from which this was read, until a restore takes it. */
+  readonly unpublished: EncodedEvents[] = [];
 
   constructor(head: Head = EMPTY_HEAD) {
     this.head = { ...head };

@@ -3,19 +3,21 @@
  *
  *     outcomes-N   the outcomes of commands with an id, for a machine with storage of its own, which a start does not apply again
  *     applied-N    the agreed outcomes and this replica's votes (outcome-ledger.ts), which slots were applied before the log on
- *                  disk had them as chosen, and the last command that has changed a machine's own storage
+ *                  disk had them as chosen, and of a machine's own storage, the last command that has changed it and its outbox (outbox-records.ts)
  *     disputed-1   a vote that differs from another replica's
  *
  * A write costs more than applying a small slot, so the blocks of `applied-N` wait in memory for flush().
  *
- * Only the last file is synced. That a command is applied once never depends on them, because that follows from the log. What is
- * missing here is unknown, and is requested from the peers (outcome-finder.ts, outcome-agreement.ts).
+ * Only the last file is synced, and `applied-N` at its first event. That a command is applied once never depends on them, because that
+ * follows from the log. What is missing here is unknown, and is requested from the peers (outcome-finder.ts, outcome-agreement.ts).
  */
 import { checksumOfValue, valueCodec } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { bin, type Decoded, decodeAs, encodeAs, PAGE_BYTES_MAX, record, uint } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
 import { type BlockContent, encodeBlocks } from '@kvd/storage';
+import type { Outbox } from '../events/outbox.js';
+import { OutboxRecordWriter, RecoveredOutbox } from '../events/outbox-records.js';
 import type { MachineFiles } from '../ports.js';
 import { numberedFiles } from '../files/numbered-files.js';
 import { writeFile } from '../files/whole-files.js';
@@ -25,7 +27,7 @@ import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec } from './outcome-run
 
 export const APPLIED_PREFIX = 'applied-';
 export const DISPUTED_PREFIX = 'disputed-';
-const KIND = { outcome: 1, chosen: 2, agreed: 3, value: 4, votes: 5, changed: 6 } as const;
+const KIND = { outcome: 1, chosen: 2, agreed: 3, value: 4, votes: 5, changed: 6, outbox: 7 } as const;
 const outcomeCodec = record('outcome', { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) });
 const chosenCodec = record('chosen', { slot: uint('slot'), checksum: uint('checksum') });
 const changedCodec = uint('index');
@@ -43,6 +45,7 @@ export class JournalContents {
   disputedIndex: number | null = null;
   /** Chosen values. Of one that the log had as a vote, there is only the checksum. */
   readonly chosen = new Map<Slot, Value | number>();
+  readonly outbox = new RecoveredOutbox();
 }
 
 /** The first files that a snapshot does not cover. */
@@ -59,8 +62,17 @@ export class ApplyJournal {
   private unwrittenSlots: Decoded<typeof chosenCodec>[] = [];
   private unwrittenAgreed: OutcomeRun[] = [];
   private unwrittenVotes: OutcomeRun[] = [];
+  /** Null unless the machine has storage of its own. */
+  private readonly outboxRecords: OutboxRecordWriter | null;
+  private hasSyncedOutbox = false;
 
-  constructor(private readonly files: MachineFiles) {
+  /** @param outbox that of a machine with storage of its own */
+  constructor(
+    private readonly files: MachineFiles,
+    private readonly outbox: Outbox | null = null,
+  ) {
+    this.outboxRecords = outbox && new OutboxRecordWriter(outbox);
+    if (outbox !== null) outbox.onEmit = () => this.syncOutbox();
     this.outcomeFiles = new JournalFiles(files, 'outcomes-');
     this.appliedFiles = new JournalFiles(files, APPLIED_PREFIX);
   }
@@ -79,6 +91,7 @@ export class ApplyJournal {
     await this.appliedFiles.recover(({ kind, body }) => {
       if (kind === KIND.votes) votes.add(decodeAs(runsCodec, body, 'runs'));
       else if (kind === KIND.changed) this.changedIndex = decodeAs(changedCodec, body, 'index');
+      else if (kind === KIND.outbox) this.recovered.outbox.add(body);
       else if (kind === KIND.agreed) {
         const runs = decodeAs(runsCodec, body, 'runs');
         agreed.add(runs);
@@ -133,9 +146,15 @@ export class ApplyJournal {
 
   /** Returns true if it has written, which takes one system call. The log on disk records the slots through `chosenThrough` as chosen by now. */
   flush(chosenThrough: Slot = 0): boolean {
-    if (this.unwrittenSlots.length + this.unwrittenAgreed.length + this.unwrittenVotes.length === 0)
+    const hasOutbox = this.outbox?.isUsed === true;
+    if (
+      !hasOutbox &&
+      this.unwrittenSlots.length + this.unwrittenAgreed.length + this.unwrittenVotes.length === 0
+    )
       return false;
     const blocks: BlockContent[] = [];
+    if (hasOutbox)
+      for (const body of this.outboxRecords?.take() ?? []) blocks.push({ kind: KIND.outbox, body });
     for (const each of this.unwrittenSlots)
       if (each.slot > chosenThrough) blocks.push({ kind: KIND.chosen, body: encodeAs(chosenCodec, each) });
     if (this.unwrittenAgreed.length > 0) blocks.push(...blocksOf(KIND.agreed, this.unwrittenAgreed));
@@ -147,9 +166,19 @@ export class ApplyJournal {
     return blocks.length > 0;
   }
 
+  /** Before the machine can commit a command with events, the disk shows that it emits some. A start relies on that (E5). */
+  private syncOutbox(): void {
+    if (this.hasSyncedOutbox) return;
+    this.hasSyncedOutbox = true;
+    this.flush();
+    this.appliedFiles.sync();
+  }
+
   /** Called when a snapshot is captured, and at the end. Returns the argument for removeBefore(), for when the snapshot is on disk. */
   rotate(): JournalPosition {
     this.flush();
+    this.outboxRecords?.beginFile();
+    this.hasSyncedOutbox = false;
     return { outcomes: this.outcomeFiles.rotate(), applied: this.appliedFiles.rotate() };
   }
 

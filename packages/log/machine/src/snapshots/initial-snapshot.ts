@@ -156,7 +156,7 @@ export class InitialSnapshot {
       driver.requireVersion(head.version);
       // The program may no longer read that format, and will not replay the commands of that version (replay-guard.ts).
       if (guard.base === 'damaged-snapshot' && head.version < driver.version) return false;
-      await this.loader.restore(file, end, head);
+      await this.loader.restore(file, end, metadata);
       return true;
     } catch (error) {
       if (!isDamage(error)) throw error;

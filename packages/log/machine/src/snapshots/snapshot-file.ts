@@ -1,16 +1,17 @@
 /**
  * The format of a snapshot, on disk and between replicas: a sequence of checksummed blocks (blocks.ts in @kvd/storage).
  *
- *     head | sessions… | clients… | ids… | jumps | skips | rewritten | extension | hash | the machine's bytes… | end
+ *     head | sessions… | clients… | ids… | jumps | skips | rewritten | extension | published | outbox… | hash | the machine's bytes… | end
  *
  * The jumps exist only after a restore or a recovery (index-jumps.ts), the skips and the last rewritten index only after a replay with `skip`,
- * and the extension from the capability `hash-chain` on.
- * The hash is the digest of the machine's hash(), if it has one. It needs no capability, because every release takes the
+ * and the extension from the capability `hash-chain` on. The published index and the outbox exist only if the machine has emitted events.
+ * The hash is the digest of the machine's hash(), if it has one. The last three need no capability, because every release takes the
  * first block that it does not know for the beginning of the machine's bytes, and passes over other kinds among those.
  * The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
  */
 import { crc32 } from 'node:zlib';
 import { decodeAs, encodeAs, identifier, list, record, uint } from '@kvd/protocol';
+import { ChunkReader, chunksOf, type EncodedEvents } from '@kvd/protocol/machine';
 import {
   type Block,
   type BlockContent,
@@ -39,6 +40,8 @@ const KIND = {
   rewritten: 9,
   clients: 16,
   hash: 17,
+  published: 18,
+  outbox: 19,
 } as const;
 const SESSIONS_PER_BLOCK = 4096;
 /** Each write waits for a turn of the event loop. With one block at a time, a busy replica would never finish. */
@@ -55,19 +58,14 @@ const extensionCodec = record('extension', {
   oldestMs: uint('oldest id'),
 });
 const skipsCodec = uint('checksum');
-const rewrittenCodec = uint('index');
+const indexCodec = uint('index');
 const endCodec = uint('checksum');
 
-/** The blocks of the metadata as it is now. */
-export function captureMetadata({
-  head,
-  sessions,
-  clients,
-  ids,
-  jumps,
-  chain,
-  skipChecksum,
-}: Metadata): readonly BlockContent[] {
+/** The blocks of the metadata and the outbox as they are now. */
+export function captureMetadata(
+  { head, sessions, clients, ids, jumps, chain, skipChecksum, publishedIndex }: Metadata,
+  unpublished: readonly EncodedEvents[] = [],
+): readonly BlockContent[] {
   const blocks: BlockContent[] = [{ kind: KIND.head, body: encodeAs(headCodec, head) }];
   const { all } = sessions;
   while (all.length > 0)
@@ -77,10 +75,12 @@ export function captureMetadata({
   if (jumps.all.length > 0) blocks.push({ kind: KIND.jumps, body: encodeAs(jumpsCodec, jumps.all) });
   if (skipChecksum !== 0) blocks.push({ kind: KIND.skips, body: encodeAs(skipsCodec, skipChecksum) });
   if (jumps.rewrittenThrough > 0)
-    blocks.push({ kind: KIND.rewritten, body: encodeAs(rewrittenCodec, jumps.rewrittenThrough) });
+    blocks.push({ kind: KIND.rewritten, body: encodeAs(indexCodec, jumps.rewrittenThrough) });
   const { retentionMs, oldestMs } = ids;
   if (chain !== null)
     blocks.push({ kind: KIND.extension, body: encodeAs(extensionCodec, { chain, retentionMs, oldestMs }) });
+  if (publishedIndex > 0) blocks.push({ kind: KIND.published, body: encodeAs(indexCodec, publishedIndex) });
+  for (const { bytes } of chunksOf(unpublished)) blocks.push({ kind: KIND.outbox, body: bytes });
   return blocks;
 }
 
@@ -200,6 +200,7 @@ async function metadataIn<B extends Block>(
 ): Promise<{ readonly metadata: Metadata; readonly last: B | null }> {
   let metadata = new Metadata();
   let last: B | null = null;
+  const outbox = new ChunkReader();
   for await (const block of blocks) {
     const { kind, body } = block;
     last = block;
@@ -208,8 +209,9 @@ async function metadataIn<B extends Block>(
     else if (kind === KIND.ids) metadata.ids.load(body);
     else if (kind === KIND.jumps) metadata.jumps.all = decodeAs(jumpsCodec, body, 'jumps');
     else if (kind === KIND.skips) metadata.skipChecksum = decodeAs(skipsCodec, body, 'skips');
-    else if (kind === KIND.rewritten)
-      metadata.jumps.rewrittenThrough = decodeAs(rewrittenCodec, body, 'index');
+    else if (kind === KIND.rewritten) metadata.jumps.rewrittenThrough = decodeAs(indexCodec, body, 'index');
+    else if (kind === KIND.published) metadata.publishedIndex = decodeAs(indexCodec, body, 'index');
+    else if (kind === KIND.outbox) metadata.unpublished.push(...outbox.read(Buffer.from(body)));
     else if (kind === KIND.sessions)
       for (const session of decodeAs(sessionsCodec, body, 'sessions')) metadata.sessions.add(session);
     else if (kind === KIND.extension) {

@@ -8,7 +8,7 @@
 import { type Divergence, type Done, type SnapshotInstaller, SnapshotRefusedError } from '@kvd/log-core';
 import { asBuffer, damaged, isDamage } from '@kvd/storage';
 import type { DraftFile, ReadableFile } from '../ports.js';
-import { type Head, Metadata } from '../metadata/metadata.js';
+import { Metadata } from '../metadata/metadata.js';
 import type { ReplayBase } from '../metadata/replay-guard.js';
 import {
   type BlockPosition,
@@ -47,6 +47,7 @@ export class SnapshotLoader {
    */
   async load(required: 'index' | 'changedIndex' | 'always' = 'index'): Promise<void> {
     const { ports, driver, snapshots } = this.parts;
+    const isStart = required !== 'index';
     const name = await snapshots.findLatest();
     if (name === null) return this.adopt(new Metadata(), 'nothing');
     const file = await ports.files.open(name);
@@ -56,7 +57,14 @@ export class SnapshotLoader {
       driver.requireVersion(head.version);
       // A machine without a command may have another initial state than the cluster.
       const isBehind = required === 'always' || driver.index < Math.max(1, head[required]);
-      if (isBehind || driver.isMigrationInDoubt(head)) await this.restore(file, end, head);
+      const isRestored = isBehind || driver.isMigrationInDoubt(head);
+      if (isRestored) await this.restore(file, end, metadata);
+      const { outbox } = driver;
+      if (metadata.unpublished.splice(0).length > 0 || metadata.publishedIndex > 0) {
+        // At a start, that means that the journal has lost all records of the outbox.
+        outbox.isIncomplete ||= isStart && !isRestored && !outbox.isUsed;
+        outbox.isUsed = true;
+      }
       this.adopt(metadata, 'snapshot');
       snapshots.onStored(name, { ...head }, file.size);
     } catch (error) {
@@ -70,13 +78,14 @@ export class SnapshotLoader {
   }
 
   /** Gives the machine the bytes that begin at `from`. @throws MachineError, StoreError */
-  async restore(file: ReadableFile, from: BlockPosition, { index, version }: Head): Promise<void> {
+  async restore(file: ReadableFile, from: BlockPosition, metadata: Metadata): Promise<void> {
     const { driver, queue } = this.parts;
+    const { index, version } = metadata.head;
     // The first pass only verifies, so that a damaged snapshot leaves the machine as it is.
     let hash: string | null = null;
     for await (const block of queue.untilCanceled(readBlocks(file, from))) hash ??= hashIn(block);
     const chunks = queue.untilCanceled(machineBytesIn(readBlocks(file, from)));
-    await driver.restore({ chunks, hash }, { index, version });
+    await driver.restore({ chunks, hash }, { index, version }, metadata.unpublished.splice(0));
   }
 
   private adopt(metadata: Metadata, base: ReplayBase): void {

@@ -47,7 +47,7 @@ export class SnapshotWriter {
       this.captured = {
         head: { ...metadata.head },
         blocks: queue.untilCanceled(
-          encodeSnapshot(captureMetadata(metadata), machineBlocks, hash),
+          encodeSnapshot(captureMetadata(metadata, driver.outbox.pending), machineBlocks, hash),
           generation,
         ),
         machineBlocks,

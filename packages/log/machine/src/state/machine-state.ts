@@ -20,6 +20,7 @@ import { ApplyJournal } from '../outcomes/apply-journal.js';
 import type { ClientSessions } from '../deduplication/client-sessions.js';
 import { CommandIndex } from '../command-index/command-index.js';
 import { ContentHasher } from '../driver/content-hasher.js';
+import { RecentEvents } from '../events/published-events.js';
 import type { IdTable } from '../deduplication/id-table.js';
 import { from } from '../outcomes/index-set.js';
 import { InitialSnapshot } from '../snapshots/initial-snapshot.js';
@@ -29,6 +30,7 @@ import { Metadata } from '../metadata/metadata.js';
 import { Contradiction, OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { ReplayGuard } from '../metadata/replay-guard.js';
 import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
+import { logReachesMachine, recoverOutbox } from './outbox-recovery.js';
 import { SlotApplier, type SlotApplierDependencies } from './slot-applier.js';
 import { SnapshotLoader } from '../snapshots/snapshot-loader.js';
 import { SnapshotQueue } from '../snapshots/snapshot-queue.js';
@@ -38,6 +40,8 @@ import { SnapshotWriter } from '../snapshots/snapshot-writer.js';
 import type { StateParts } from '../snapshots/state-parts.js';
 
 const APPLY_SLICE_MS = 10;
+/** An hour at 100 commands a second fits if each has up to 2 KiB with its events. */
+const RETAIN_BYTES_WITH_EVENTS = 1024 * 1024 * 1024;
 
 export class MachineState implements StateMachine, StateParts {
   metadata = new Metadata();
@@ -53,6 +57,7 @@ export class MachineState implements StateMachine, StateParts {
   readonly writer: SnapshotWriter;
   readonly loader: SnapshotLoader;
   readonly initial: InitialSnapshot;
+  readonly recentEvents = new RecentEvents();
   readonly sessionIdleMs: number;
   private readonly hasher: ContentHasher;
   private applier: SlotApplier;
@@ -79,7 +84,7 @@ export class MachineState implements StateMachine, StateParts {
   ) {
     this.driver = new MachineDriver(machine, ports.files);
     this.schedule = new SnapshotSchedule(options.snapshotSlots, ports, () => this.rank);
-    this.journal = new ApplyJournal(ports.files);
+    this.journal = new ApplyJournal(ports.files, this.driver.hasOwnStorage ? this.driver.outbox : null);
     this.outcomes = new OutcomeLedger(this.journal, this.driver.hasOwnStorage);
     const { accepted, chosenThrough, configurations, identity } = ports.log.recovered;
     this.lastRecoveredSlot = accepted.reduce((last, { slot }) => Math.max(last, slot), chosenThrough);
@@ -115,11 +120,18 @@ export class MachineState implements StateMachine, StateParts {
     await this.commands.open(Number.POSITIVE_INFINITY);
     await this.outcomes.recover();
     if (this.driver.hasHash) await this.agreedHash.recover();
-    const isLagging = await this.isDurableIndexLagging();
+    let isLagging = await this.isDurableIndexLagging();
+    recoverOutbox(this);
     // Nothing tells which state a machine in memory is in. One with storage need not store the index of a rejected command.
     await this.loader.load(this.driver.hasOwnStorage && !isLagging ? 'changedIndex' : 'always');
+    const { outbox } = this.driver;
+    const mayReplay = outbox.isIncomplete && (await logReachesMachine(this, this.sessionIdleMs));
+    isLagging ||= mayReplay === true;
+    if (mayReplay === true && this.snapshots.latest !== null) await this.loader.load('always');
     const mayRebuild = this.ports.log.recovered.truncatedThrough === 0 && this.options.hasLostLog !== true;
     if (this.snapshots.latest === null) await this.initial.open({ isLagging, mayRebuild });
+    // Only a peer's snapshot can help. A machine that is ahead of the log is left for recovery-check.ts to refuse.
+    if (outbox.isIncomplete && mayReplay !== false) this.driver.distrust();
     if (this.isStoredBeforeJoining) this.guard.base = 'snapshot-before-joining';
   }
 
@@ -141,7 +153,7 @@ export class MachineState implements StateMachine, StateParts {
   close(): Promise<void> {
     const { queue, commands } = this;
     // The retained commands then stay readable even if the snapshot is lost before the next start.
-    if (!queue.isClosed && (this.options.retainBytes ?? 0) > 0)
+    if (!queue.isClosed && this.retainBytes > 0)
       commands.flushAll(this.appliedThrough).catch(() => undefined);
     queue.isClosed = true;
     this.outcomes.flush();
@@ -156,6 +168,10 @@ export class MachineState implements StateMachine, StateParts {
   abandon(): void {
     this.writer.abandoned.abort();
     if (!this.driver.hasOwnStorage) this.driver.abandoned.abort();
+  }
+
+  get retainBytes(): number {
+    return this.options.retainBytes ?? (this.driver.outbox.isUsed ? RETAIN_BYTES_WITH_EVENTS : 0);
   }
 
   get appliedThrough(): Slot {
@@ -382,6 +398,7 @@ export class MachineState implements StateMachine, StateParts {
       holdingOutcomes: (transaction) => this.sent.holdingOutcomes(transaction),
       onVersion: (version) => this.initial.capture(version),
       onFounders: (founders) => this.initial.onFounders(founders),
+      onPublished: (entry) => this.recentEvents.add(entry),
       shouldYield: () => {
         this.sliceLeftMs = this.sliceEndMs - this.ports.monotonicMs();
         return this.sliceLeftMs <= 0;
@@ -419,6 +436,8 @@ export class MachineState implements StateMachine, StateParts {
     this.metadata = metadata;
     this.unfinishedSlot = null;
     this.expectedTo = 0;
+    this.recentEvents.clear();
+    this.driver.outbox.dropThrough(metadata.publishedIndex);
     this.initial.onLoaded();
     // The machine will get these commands again, and its program may have been corrected.
     this.outcomes.votes.delete(from(this.machineIndex + 1));

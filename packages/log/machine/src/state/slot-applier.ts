@@ -19,6 +19,7 @@ import type { ClientSessions } from '../deduplication/client-sessions.js';
 import type { CommandIndex } from '../command-index/command-index.js';
 import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from '../deduplication/id-table.js';
 import type { MachineDriver } from '../driver/machine-driver.js';
+import type { EventsEntry } from '../events/published-events.js';
 import type { Metadata } from '../metadata/metadata.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { type OutcomeRun, OVERHEAD_BYTES } from '../outcomes/outcome-runs.js';
@@ -27,6 +28,8 @@ import { type OutcomeRun, OVERHEAD_BYTES } from '../outcomes/outcome-runs.js';
 const REJECTION_BYTES_PER_SLOT = 512 * 1024;
 /** The clock is read after the first, second and fourth command of a slot or a pause, and then after this many. */
 const COMMANDS_PER_CLOCK_READING = 8;
+/** What an entry of events counts toward the retention besides its bytes, because it may have a slot of its own. */
+const EVENTS_OVERHEAD_BYTES = 512;
 const NO_OUTCOMES: readonly OutcomeRun[] = [];
 
 /** Receives the outcome of the command at this position of a group, before the next command is applied. */
@@ -52,6 +55,7 @@ export interface SlotApplierDependencies {
   readonly onVersion?: (version: number) => void;
   /** Returns false if the machine lacks the initial state of these founders. The slot then stays unfinished. */
   readonly onFounders?: (founders: readonly number[]) => boolean;
+  readonly onPublished?: (entry: EventsEntry) => void;
   readonly shouldYield: () => boolean;
   /** The most commands between two calls of shouldYield(). A replay that must stop at an index gives 1. */
   readonly commandsPerCheck?: number;
@@ -66,6 +70,7 @@ export class SlotApplier {
   /** What the command index needs to know of the current slot: how many commands it had so far and which were applied. */
   private position = 0;
   private skipped: number[] = [];
+  /** Includes the events since the last slot with commands. */
   private appliedBytes = 0;
   private rejectionBytes = 0;
   private rejectedCommands = 0;
@@ -92,7 +97,6 @@ export class SlotApplier {
     this.position = 0;
     this.beginSlice();
     this.skipped = [];
-    this.appliedBytes = 0;
     this.rejectionBytes = 0;
     this.rejectedCommands = 0;
     const results: boolean[] = [];
@@ -109,13 +113,15 @@ export class SlotApplier {
     head.slot = slot;
     metadata.extendChain(slot, value);
     const { index: lastIndex, timeMs, version } = head;
-    if (value.type === 'batch' && lastIndex >= firstIndex)
+    if (value.type === 'batch' && lastIndex >= firstIndex) {
       commands.add(
         { slot, firstIndex, lastIndex, timeMs, version, skipped: this.skipped, outcomes: NO_OUTCOMES },
         this.appliedBytes,
         this.rejectionBytes + this.rejectedCommands * OVERHEAD_BYTES,
         value.bytes,
       );
+      this.appliedBytes = 0;
+    }
     return results;
   }
 
@@ -129,6 +135,10 @@ export class SlotApplier {
     metadata.clients.expire(head.clusterMs, sessionIdleMs);
     for (const bytes of batch.commands) {
       const entry = decodeAs(entryCodec, bytes, 'entry');
+      if (entry.type === 'events') {
+        results.push(this.publish(entry));
+        continue;
+      }
       if (!('commands' in entry)) {
         // A change of version may call migrations and snapshot().
         if (this.isInTransaction) yield 'end-transaction';
@@ -311,10 +321,11 @@ export class SlotApplier {
     const { head } = metadata;
     const index = this.nextIndex++;
     const { timeMs, version } = head;
+    const { emit } = driver.outbox;
     const outcome =
       index <= driver.index
         ? MISSING
-        : (this.deps.withhold?.(index) ?? driver.apply(decodeValue(bytes), { index, timeMs, version }));
+        : (this.deps.withhold?.(index) ?? driver.apply(decodeValue(bytes), { index, timeMs, version, emit }));
     // A migration has no index of its own, so it counts as a change by the command that follows it.
     if (outcome.type !== 'failed' || driver.mayJustHaveMigrated(head)) head.changedIndex = index;
     head.index = index;
@@ -362,8 +373,17 @@ export class SlotApplier {
     return record?.outcome ?? journal.recovered.idOutcomes.get(head.index) ?? encodeOutcome(MISSING);
   }
 
+  private publish(entry: EventsEntry): true {
+    const { metadata, driver } = this.deps;
+    metadata.publishedIndex = Math.max(metadata.publishedIndex, entry.lastIndex);
+    driver.outbox.dropThrough(metadata.publishedIndex);
+    this.appliedBytes += entry.chunk.length + EVENTS_OVERHEAD_BYTES;
+    this.deps.onPublished?.(entry);
+    return true;
+  }
+
   /** version-manager.ts has the rule for versions. The first needs no preparation, because no command precedes it. */
-  private changeSettings(entry: Exclude<Entry, Group | ClientGroup>, slot: Slot): boolean {
+  private changeSettings(entry: Exclude<Entry, Group | ClientGroup | EventsEntry>, slot: Slot): boolean {
     const { head, ids, jumps, clients } = this.deps.metadata;
     if (entry.type === 'open-client') return clients.open(entry.key, entry.owner, head.clusterMs);
     if (entry.type === 'close-client') {

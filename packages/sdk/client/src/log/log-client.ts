@@ -1,6 +1,7 @@
 /** The client of a `kvd/log` cluster: connectLog(), and the object that it returns. */
 import { checkOptionNames, KvdError } from '@kvd/protocol';
 import {
+  decodeEvents,
   decodeValue,
   type EncodedEntry,
   encodeValue,
@@ -21,8 +22,10 @@ import {
 import { HANDSHAKE_MS } from '../connection/first-connection.js';
 import { LogCall } from '../core/log-call.js';
 import type { ConnectOptions, OperationOptions } from '../options.js';
+import { readEvents } from './event-reader.js';
 import { LogDriver } from './log-driver.js';
 import { type Page, PageReader } from './page-reader.js';
+import type { LogService, ServiceClient } from './service-types.js';
 import { type LogSnapshot, readSnapshot } from './snapshot-reader.js';
 
 const OPTION_NAMES = [
@@ -81,6 +84,19 @@ export interface LogEntriesOptions<UnknownOutcomes extends boolean = false> {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** The options of a log client's `events()`, which mean what they do for `entries()`. */
+export type LogEventsOptions = Omit<LogEntriesOptions, 'unknownOutcomes'>;
+
+/** What one command has emitted, as far as the caller may see it. */
+export interface LogClientEvents<Event = unknown> {
+  /** The index of the command. */
+  readonly index: number;
+  /** When the leader proposed the command, in ms since 1970. */
+  readonly timeMs: number;
+  /** Copies of its events, in their order. There is at least one. */
+  readonly events: readonly Event[];
+}
+
 /** A command of a log, as `log.entries()` yields it. */
 export interface LogClientEntry<Command = unknown> {
   /** The `index` that `apply()` has received. */
@@ -122,6 +138,8 @@ export interface LogClientStatus {
  * Connects to a `kvd/log` cluster whose replicas were opened with the option `clients`. One endpoint is enough: the client
  * learns the members from it, prefers the leader, and fails over by itself. It keeps the process alive until it is closed.
  *
+ * In TypeScript, give it the type of the service, as in `connectLog<Exchange>(…)`. See {@link LogService}.
+ *
  * @example
  * await using client = await connectLog({ endpoints: '127.0.0.1:17001' });
  * await client.submit({ to: 'a', cents: 500 });
@@ -129,9 +147,15 @@ export interface LogClientStatus {
  * @throws KvdError KVD_BAD_REQUEST: an option is invalid. KVD_UNAVAILABLE: no endpoint responded. KVD_NOT_FOUND: the replicas
  *   serve no clients. KVD_UNAUTHENTICATED: a certificate was not accepted. KVD_WRONG_CLUSTER: the endpoints are not those of one log.
  */
-export async function connectLog<Command = unknown, Result = unknown>(
+export function connectLog<Service extends LogService = never>(
+  // Without a type argument, and with `any`, the next signature applies.
+  options: [Service] extends [never] ? never : 0 extends 1 & Service ? never : ConnectLogOptions,
+): Promise<ServiceClient<Service>>;
+/** With the types of commands, results and events in place of a service. Queries are then unchecked. */
+export function connectLog<Command = unknown, Result = unknown, Event = unknown>(
   options: ConnectLogOptions,
-): Promise<LogClient<Command, Result>> {
+): Promise<LogClient<Command, Result, Event>>;
+export async function connectLog(options: ConnectLogOptions): Promise<unknown> {
   requireRealTimers();
   if (typeof options !== 'object' || options === null)
     throw badRequest('connectLog() needs { endpoints }, HOST:PORT of one or more replicas');
@@ -154,7 +178,7 @@ export async function connectLog<Command = unknown, Result = unknown>(
 }
 
 /** A connection to a `kvd/log` cluster, as returned by {@link connectLog}. Share one within a process. */
-export class LogClient<Command = unknown, Result = unknown> {
+export class LogClient<Command = unknown, Result = unknown, Event = unknown> {
   readonly #driver: LogDriver;
   #lastReader = 0;
 
@@ -226,14 +250,8 @@ export class LogClient<Command = unknown, Result = unknown> {
   async *entries(options: LogEntriesOptions<boolean> = {}): AsyncGenerator<UncertainLogClientEntry<Command>> {
     const driver = this.#driver;
     checkOptionNames('entries()', options, ['from', 'follow', 'unknownOutcomes', 'timeoutMs', 'signal']);
-    if (options.from !== undefined && !(Number.isSafeInteger(options.from) && options.from >= 1))
-      throw badRequest('from must be the index of a command, an integer of at least 1');
-    const follow = checkFlag('follow', options.follow ?? true);
+    const { follow, timeoutMs, signal } = this.#readerSettings(options);
     const unknownOutcomes = checkFlag('unknownOutcomes', options.unknownOutcomes);
-    const signal = checkSignal(options.signal);
-    const defaultMs = follow ? Number.POSITIVE_INFINITY : driver.settings.timeoutMs;
-    const timeoutMs =
-      options.timeoutMs === undefined ? defaultMs : checkTimeout('timeoutMs', options.timeoutMs);
     const follower = new PageReader<'read-entries'>(
       driver,
       { type: 'read-entries', reader: ++this.#lastReader, from: 0, follow, unknownOutcomes },
@@ -259,6 +277,27 @@ export class LogClient<Command = unknown, Result = unknown> {
     } finally {
       follower.close();
     }
+  }
+
+  /**
+   * Yields what `log.events()` does, as far as the replica's option `clients.events` allows this caller. It continues at another
+   * replica as `entries()` does, without a gap or a repetition.
+   *
+   * @throws KvdError as `entries()` does. KVD_FORBIDDEN: the replica has no `clients.events`, or that has thrown. KVD_LEVEL_TOO_LOW: all
+   *   replicas run a release before 0.12.0.
+   */
+  async *events(options: LogEventsOptions = {}): AsyncGenerator<LogClientEvents<Event>> {
+    checkOptionNames('events()', options, ['from', 'follow', 'timeoutMs', 'signal']);
+    const { follow, timeoutMs, signal } = this.#readerSettings(options);
+    const request = { type: 'read-events', reader: ++this.#lastReader, from: 0, follow } as const;
+    const reader = new PageReader(this.#driver, request, timeoutMs, signal);
+    const lastIndex = follow ? Number.POSITIVE_INFINITY : await this.#lastIndex(timeoutMs, signal);
+    for await (const commands of readEvents(reader, options.from ?? 0))
+      for (const command of commands) {
+        if (command.index > lastIndex) return;
+        this.#driver.checkOpen(signal);
+        yield decodeEvents(command) as LogClientEvents<Event>;
+      }
   }
 
   /**
@@ -303,6 +342,16 @@ export class LogClient<Command = unknown, Result = unknown> {
       if (error.code === 'KVD_NOT_FOUND') return Number.POSITIVE_INFINITY;
       throw error.code === 'KVD_TIMEOUT' ? new KvdError('KVD_UNAVAILABLE', error.message) : error;
     }
+  }
+
+  #readerSettings(options: LogEventsOptions) {
+    if (options.from !== undefined && !(Number.isSafeInteger(options.from) && options.from >= 1))
+      throw badRequest('from must be the index of a command, an integer of at least 1');
+    const follow = checkFlag('follow', options.follow ?? true);
+    const defaultMs = follow ? Number.POSITIVE_INFINITY : this.#driver.settings.timeoutMs;
+    const timeoutMs =
+      options.timeoutMs === undefined ? defaultMs : checkTimeout('timeoutMs', options.timeoutMs);
+    return { follow, timeoutMs, signal: checkSignal(options.signal) };
   }
 
   #call<T>(

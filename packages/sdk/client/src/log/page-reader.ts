@@ -1,5 +1,5 @@
 /**
- * Reads page by page, for `entries()` and `snapshot()` of a client. A request for entries names its first index, so the reader can
+ * Reads page by page, for `entries()`, `events()` and `snapshot()` of a client. A request for entries or events names its first index, so the reader can
  * continue at any replica. It stays at one for as long as that serves it, and otherwise tries each member in turn.
  */
 import { type Capability, type ErrorCode, KvdError } from '@kvd/protocol';
@@ -28,6 +28,7 @@ const TEMPORARY: ReadonlySet<ErrorCode> = new Set([
 /** The response to each request for a page, and what a replica must support to know the request. */
 const KINDS = {
   'read-entries': { response: 'entries', capability: null },
+  'read-events': { response: 'events', capability: 'events' },
   'read-snapshot': { response: 'chunks', capability: 'client-snapshots' },
 } as const satisfies Record<string, { response: ClientResponse['type']; capability: Capability | null }>;
 

@@ -1,4 +1,4 @@
-/** `kvctl log submit`, `query` and `entries`: a client of a kvd/log cluster that was opened with the option `clients`. */
+/** `kvctl log submit`, `query`, `events` and `entries`: a client of a kvd/log cluster that was opened with the option `clients`. */
 import { KvdError, type LogClient } from '@kvd/client';
 import { parseJsonValue, valueToJson } from '@kvd/protocol/machine';
 import { command, type CommandRows } from '../cli/command-table.js';
@@ -7,7 +7,7 @@ import { flag, number, optionalText, text } from '../cli/option-kinds.js';
 import type { Context } from '../context.js';
 import { EXIT, usage } from '../errors.js';
 import { escapedJson } from '../io/bytes.js';
-import { entryText } from '../log/text.js';
+import { entryText, eventsText } from '../log/text.js';
 import { stoppable } from '../stop.js';
 
 const NEEDS_CLIENTS = 'The replicas must have been opened with the option clients.';
@@ -48,28 +48,45 @@ export const LOG_CLIENT_COMMANDS: CommandRows = {
     },
     epilogue: `${NEEDS_CLIENTS} Its function entries must allow the caller.`,
     run: (context, { from, toEnd, unknownOutcomes }) =>
-      stoppable(context.stop, async (stop) => {
-        const { out } = context;
-        try {
-          await withLog(context, async (client) => {
-            for await (const entry of client.entries({
-              from,
-              follow: !toEnd,
-              unknownOutcomes,
-              signal: stop.signal,
-            }))
-              await out.write(
-                `${out.format === 'json' ? escapedJson(valueToJson(entry)) : entryText(entry)}\n`,
-              );
-          });
-          return EXIT.done;
-        } catch (error) {
-          if (stop.receivedSignal === null) throw error;
-          return stop.exitCode;
-        }
-      }),
+      follow(
+        context,
+        (client, signal) => client.entries({ from, follow: !toEnd, unknownOutcomes, signal }),
+        entryText,
+      ),
+  }),
+
+  'log events': command({
+    summary: 'follow the events of a kvd/log cluster',
+    globalOptions: CONNECTION_OPTIONS,
+    options: {
+      from: number('begin at this index [the oldest command]'),
+      'to-end': flag('exit after the events that exist now'),
+    },
+    epilogue: `Prints a line for each event, or as JSON, for each command that has events. ${NEEDS_CLIENTS} Its function events chooses those of the caller.`,
+    run: (context, { from, toEnd }) =>
+      follow(context, (client, signal) => client.events({ from, follow: !toEnd, signal }), eventsText),
   }),
 };
+
+function follow<Item>(
+  context: Context,
+  read: (client: LogClient, signal: AbortSignal) => AsyncIterable<Item>,
+  textOf: (item: Item) => string,
+) {
+  return stoppable(context.stop, async (stop) => {
+    const { out } = context;
+    try {
+      await withLog(context, async (client) => {
+        for await (const item of read(client, stop.signal))
+          await out.write(`${out.format === 'json' ? escapedJson(valueToJson(item)) : textOf(item)}\n`);
+      });
+      return EXIT.done;
+    } catch (error) {
+      if (stop.receivedSignal === null) throw error;
+      return stop.exitCode;
+    }
+  });
+}
 
 function parse(json: string, what: string): unknown {
   try {

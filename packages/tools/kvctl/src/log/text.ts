@@ -1,6 +1,6 @@
 /** Formats what kvctl finds in the files of kvd/log. No I/O. */
 import { isUint8Array } from 'node:util/types';
-import type { LogInspection, UncertainLogEntry } from '@kvd/log-library';
+import type { CommandEvents, LogInspection, UncertainLogEntry } from '@kvd/log-library';
 import { escapedJson, printable } from '../io/bytes.js';
 import { timeOf } from '../io/entries.js';
 import { fieldsTable } from '../io/fitted-table.js';
@@ -15,6 +15,10 @@ export function inspectionText(found: LogInspection): string {
 
 export function damageLines({ damage }: LogInspection): string[] {
   return damage.map((each) => `DAMAGED: ${each}`);
+}
+
+export function eventsText({ index, timeMs, events }: CommandEvents): string {
+  return events.map((event) => [index, timeOf(timeMs), jsonOf(event)].join('\t')).join('\n');
 }
 
 export function entryText({ index, timeMs, version, command, id, rejected }: UncertainLogEntry): string {

@@ -12,6 +12,7 @@ import { ApplicationHost } from './application-host.js';
 import { Archiver } from './archiver.js';
 import type { Checks } from './checked-machine.js';
 import { CommandChecker } from './command-checker.js';
+import { Consumers } from './consumers.js';
 import { CorruptionChecker, isCopy } from './corruption-checker.js';
 import { HistoryChecker } from './history-checker.js';
 import { type ApplicationPlan, FAULTS_END_MS } from './plan.js';
@@ -34,6 +35,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   readonly history: HistoryChecker = new HistoryChecker(this);
   private readonly workload: Workload;
   private readonly readers: Readers;
+  private readonly consumers: Consumers;
   private readonly archiver: Archiver;
   private readonly remoteClients: RemoteClients | null;
   private readonly time: TimeChecker;
@@ -58,6 +60,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     this.corruption = new CorruptionChecker(this, checks.reference);
     this.workload = new Workload(this);
     this.readers = new Readers(this, () => this.convergence.dataMembers);
+    this.consumers = new Consumers(this, () => this.convergence.dataMembers);
     this.archiver = new Archiver(this, () => this.convergence.dataMembers);
     this.remoteClients = checks.application.hasRemoteClients === true ? new RemoteClients(this) : null;
     this.time = new TimeChecker(this);
@@ -84,6 +87,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       // Any event may settle promises of a replica. A tick that is requested from a microtask follows all microtasks.
       await new Promise((resolve) => nextTick(resolve));
       this.network.flush();
+      this.consumers.afterStep();
       this.guard(() => this.time.check());
       this.corruption.observe();
       if (this.plan.hashOutages !== undefined) this.guard(() => this.corruption.checkContest());
@@ -242,6 +246,8 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
         return `the task of ${host.name} does not follow its leadership`;
     }
     if (readers.index < finalIndex) return `a reader is at index ${readers.index} of ${finalIndex}`;
+    const whyNotConsumed = this.consumers.whyNotAt(finalIndex);
+    if (whyNotConsumed !== '') return whyNotConsumed;
     const whyNotWhole = this.bitRot.whyNotRepaired || this.bitRot.whyNotHistory;
     if (whyNotWhole !== '') return whyNotWhole;
     const [unread] = dataMembers.map((member) => this.history.whyNotRead(member)).filter((why) => why !== '');

@@ -16,9 +16,10 @@ import { type MachinePool, migrate, type OpenedMachine } from './machine-pool.js
 import { failedCall, Mistake } from './mistake.js';
 import {
   applyTo,
+  type Effects,
+  eventsOf,
   hashOf,
   inTransaction,
-  type Outcome,
   type Reference,
   showOutcome,
   timerOf,
@@ -89,9 +90,11 @@ export class CheckedMachine {
   }
 
   /** Applies a command that the reference has applied. A machine with aroundApply() must be inside aroundApply(). */
-  apply(index: number): Outcome {
-    const { bytes, context, outcome: expected } = this.checks.reference.at(index);
-    const outcome = applyTo(this.machine, bytes, context, this.who);
+  apply(index: number): Effects {
+    const reference = this.checks.reference.at(index);
+    const { bytes, context, outcome: expected } = reference;
+    const effects = applyTo(this.machine, bytes, context, this.who);
+    const { outcome } = effects;
     this.index = index;
     this.version = context.version;
     if (!isDeepStrictEqual(outcome, expected))
@@ -99,8 +102,13 @@ export class CheckedMachine {
         'result',
         `the result of apply(${show(decodeValue(bytes))}) differs at index ${index}\n  ${this.who}: ${showOutcome(outcome)}\n  ${REFERENCE_NAME}: ${showOutcome(expected)}${this.hasOtherProgram ? CHANGED_RULES : ''}`,
       );
+    if (!isDeepStrictEqual(eventsOf(effects), eventsOf(reference)))
+      throw new Mistake(
+        'events',
+        `the events of apply(${show(decodeValue(bytes))}) differ at index ${index}\n  ${this.who}: ${show(eventsOf(effects))}\n  ${REFERENCE_NAME}: ${show(eventsOf(reference))}${this.hasOtherProgram ? CHANGED_RULES : ''}`,
+      );
     if (!this.isInTransaction) this.checkAfterCommand();
-    return outcome;
+    return effects;
   }
 
   /** A machine may put off its changes until the commit, so its state is examined only after that. */

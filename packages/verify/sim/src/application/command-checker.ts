@@ -3,7 +3,7 @@
  * and in the order of submission; callers learn the true outcome; reads are linearizable; snapshots arrive unchanged.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { type ApplyContext, decodeValue, encodeValue } from '@kvd/machine';
+import { type CommandContext, decodeValue, encodeValue } from '@kvd/machine';
 import { MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol';
 import { safety } from '../checkers/violation.js';
 import type { Restore } from './contract.js';
@@ -68,7 +68,7 @@ export class CommandChecker {
       throw safety('S12', `${who} applies a command to another initial state than the others`);
   }
 
-  onApply(who: string, [number, value, atMs = 0]: NumberedCommand, context: ApplyContext): void {
+  onApply(who: string, [number, value, atMs = 0]: NumberedCommand, context: CommandContext): void {
     const { reference } = this;
     const { index } = context;
     if (number === TIMER) return this.onTimer(who, value, atMs, context);
@@ -80,7 +80,7 @@ export class CommandChecker {
       throw safety('agreement', `${who} got command ${number} with ${show(context)}, unlike another replica`);
   }
 
-  private onTimer(who: string, value: unknown, atMs: number, context: ApplyContext): void {
+  private onTimer(who: string, value: unknown, atMs: number, context: CommandContext): void {
     const { reference } = this;
     const { index, timeMs } = context;
     if (timeMs < atMs)
@@ -91,14 +91,14 @@ export class CommandChecker {
       throw safety('agreement', `${who} got a timer's command with ${show(context)}, unlike another replica`);
   }
 
-  private append(who: string, bytes: Uint8Array, context: ApplyContext): void {
+  private append(who: string, bytes: Uint8Array, context: CommandContext): void {
     const previous = this.reference.commands.at(-1)?.context ?? context;
     if (context.timeMs < previous.timeMs || context.version < previous.version)
       throw safety('monotonic', `${who} got ${show(context)} after ${show(previous)}`);
     this.reference.append(bytes, context, who);
   }
 
-  private onFirstApply(who: string, command: TrackedCommand, context: ApplyContext): void {
+  private onFirstApply(who: string, command: TrackedCommand, context: CommandContext): void {
     const { number, submitters } = command;
     if (command.index !== null)
       throw safety(

@@ -159,7 +159,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
     return this.checked.index;
   }
 
-  apply(command: NumberedCommand, context: ApplyContext): unknown {
+  apply(command: NumberedCommand, { emit, ...context }: ApplyContext): unknown {
     const { process } = this;
     // After a violation, the outcome no longer matters.
     let outcome = { type: 'returned', value: undefined } as Outcome;
@@ -168,7 +168,9 @@ export class HostedMachine implements Machine<NumberedCommand> {
       this.checkShape(context.version, 'a command');
       process.commands.checkInitialState(process.name, this.initialState);
       process.commands.onApply(process.name, command, context);
-      outcome = this.checked.apply(context.index);
+      const effects = this.checked.apply(context.index);
+      ({ outcome } = effects);
+      for (const event of effects.emitted) emit(event);
     });
     if (this.hash !== undefined && process.changesRule()) this.isCorrupt = true;
     if (outcome.type === 'returned') return outcome.value;

@@ -4,7 +4,7 @@ import { Violation } from '../checkers/violation.js';
 
 export class Mistake extends Violation {
   constructor(
-    rule: 'result' | 'state' | 'snapshot' | 'hash' | 'timer' | 'invariant' | 'rejection' | 'call',
+    rule: 'result' | 'events' | 'state' | 'snapshot' | 'hash' | 'timer' | 'invariant' | 'rejection' | 'call',
     message: string,
   ) {
     super('safety', rule, message);

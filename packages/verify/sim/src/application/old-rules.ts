@@ -10,7 +10,7 @@ import { CHANGED_RULES } from './checked-machine.js';
 import { show } from './fields.js';
 import type { MachinePool, OpenedMachine } from './machine-pool.js';
 import { Mistake } from './mistake.js';
-import { applyTo, hashOf, inTransaction, type Outcome, showOutcome, timerOf } from './reference.js';
+import { applyTo, type Effects, eventsOf, hashOf, inTransaction, showOutcome, timerOf } from './reference.js';
 
 const COMMANDS = 100;
 const START_MS = Date.UTC(2030, 0);
@@ -32,20 +32,25 @@ export async function testOldRules(
       const timer = timerOf(older.machine, index - 1, olderName);
       const isDue = timer !== null && timer.atMs <= timeMs;
       const bytes = isDue ? encodeValue(timer.command) : drawCommand(application, random);
-      const apply = ({ machine }: OpenedMachine, who: string): Outcome => {
-        const outcomes: Outcome[] = [];
+      const apply = ({ machine }: OpenedMachine, who: string): Effects => {
+        const outcomes: Effects[] = [];
         inTransaction(machine, who, () => {
           outcomes.push(applyTo(machine, bytes, context, who));
           return index;
         });
-        return outcomes[0] as Outcome;
+        return outcomes[0] as Effects;
       };
       const [expected, actual] = [apply(older, olderName), apply(newer, newerName)];
       const call = (): string => `apply(${show(decodeValue(bytes))}) of version ${context.version}`;
-      if (!isDeepStrictEqual(actual, expected))
+      if (!isDeepStrictEqual(actual.outcome, expected.outcome))
         throw new Mistake(
           'result',
-          `the result of ${call()} differs at index ${index}\n  ${olderName}: ${showOutcome(expected)}\n  ${newerName}: ${showOutcome(actual)}${CHANGED_RULES}`,
+          `the result of ${call()} differs at index ${index}\n  ${olderName}: ${showOutcome(expected.outcome)}\n  ${newerName}: ${showOutcome(actual.outcome)}${CHANGED_RULES}`,
+        );
+      if (!isDeepStrictEqual(eventsOf(actual), eventsOf(expected)))
+        throw new Mistake(
+          'events',
+          `the events of ${call()} differ at index ${index}\n  ${olderName}: ${show(eventsOf(expected))}\n  ${newerName}: ${show(eventsOf(actual))}${CHANGED_RULES}`,
         );
       const hashes = [hashOf(older.machine, context, olderName), hashOf(newer.machine, context, newerName)];
       if (!hashes.includes(null) && hashes[0] !== hashes[1])

@@ -4,17 +4,19 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import {
-  type ApplyContext,
+  type CommandContext,
   decodeValue,
   digestOfHash,
   encodeTimer,
   encodeValue,
   type Machine,
+  Outbox,
   Rejection,
   runInTransaction,
   type StatePosition,
   synchronous,
 } from '@kvd/machine';
+import { decodeEvents } from '@kvd/protocol/machine';
 import type { Application } from './application.js';
 import { differingPaths, type Fields, flatten, publicFieldsOf, show } from './fields.js';
 import { type Handover, type MachinePool, migrate, type OpenedMachine } from './machine-pool.js';
@@ -27,17 +29,22 @@ export type Outcome =
   | { readonly type: 'returned'; readonly value: unknown }
   | { readonly type: 'rejected'; readonly message: string };
 
+export interface Effects {
+  readonly outcome: Outcome;
+  /** All that apply() has emitted, even if it has then rejected the command. */
+  readonly emitted: readonly unknown[];
+}
+
 export interface ExpectedTimer {
   readonly atMs: number;
   readonly command: unknown;
 }
 
-export interface AppliedCommand {
+export interface AppliedCommand extends Effects {
   readonly bytes: Uint8Array;
-  readonly context: ApplyContext;
+  readonly context: CommandContext;
   /** The program that has given the following results. */
   readonly program: number;
-  readonly outcome: Outcome;
   readonly fields: Fields;
   /** The results of hash() and nextTimer() after the command. */
   readonly hash: string | null;
@@ -56,14 +63,33 @@ export function showOutcome(outcome: Outcome): string {
   return outcome.type === 'returned' ? show(outcome.value) : `Rejection(${show(outcome.message)})`;
 }
 
+/** The events that consumers get. */
+export function eventsOf({ outcome, emitted }: Effects): readonly unknown[] {
+  return outcome.type === 'returned' ? emitted : [];
+}
+
+const outbox = new Outbox();
+
 /** `who` names the replica in errors. @throws Mistake */
-export function applyTo(machine: Machine, bytes: Uint8Array, context: ApplyContext, who: string): Outcome {
+export function applyTo(machine: Machine, bytes: Uint8Array, context: CommandContext, who: string): Effects {
+  let outcome: Outcome;
+  outbox.reset(0, []);
+  outbox.isOpen = true;
   try {
-    return returned(synchronous(machine.apply(decodeValue(bytes), { ...context })));
+    outcome = returned(synchronous(machine.apply(decodeValue(bytes), { ...context, emit: outbox.emit })));
   } catch (cause) {
-    if (cause instanceof Rejection) return { type: 'rejected', message: cause.message };
-    throw failedCall(`apply(${show(decodeValue(bytes))}) failed at index ${context.index} on ${who}`, cause);
+    if (!(cause instanceof Rejection))
+      throw failedCall(
+        `apply(${show(decodeValue(bytes))}) failed at index ${context.index} on ${who}`,
+        cause,
+      );
+    outcome = { type: 'rejected', message: cause.message };
+  } finally {
+    outbox.isOpen = false;
   }
+  const emitted =
+    outbox.emitted.count > 0 ? decodeEvents({ ...context, bytes: outbox.emitted.finish() }).events : [];
+  return { outcome, emitted };
 }
 
 /** Calls `applyCommands` inside aroundApply(), if the machine has that. It returns the index of its last command. @throws Mistake */
@@ -162,7 +188,7 @@ export class Reference {
   }
 
   /** Applies the next command, which `who` is the first replica to get. */
-  append(bytes: Uint8Array, context: ApplyContext, who: string): void {
+  append(bytes: Uint8Array, context: CommandContext, who: string): void {
     const { index, version } = context;
     const earlierTimer = this.timer;
     this.hasFailed = true;
@@ -173,9 +199,9 @@ export class Reference {
       { index: index - 1, version },
       who,
     );
-    let outcome = returned(undefined);
+    let effects: Effects = { outcome: returned(undefined), emitted: [] };
     inTransaction(this.machine, who, () => {
-      outcome = applyTo(this.machine, bytes, context, who);
+      effects = applyTo(this.machine, bytes, context, who);
       return index;
     });
     const fields = this.fieldsOf(this.machine, version);
@@ -193,7 +219,7 @@ export class Reference {
       bytes,
       context,
       program,
-      outcome,
+      ...effects,
       fields,
       hash: hashOf(this.machine, context, who),
       timer,

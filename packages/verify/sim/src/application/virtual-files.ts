@@ -6,6 +6,8 @@ import type { Random } from '../run/random.js';
 export class VirtualFiles implements MachineFiles {
   /** The contents of the files that this process has appended to without a sync. */
   private readonly unsynced = new Map<string, Buffer>();
+  /** How many of their bytes were synced all the same. */
+  private readonly syncedBytes = new Map<string, number>();
 
   constructor(
     private readonly content: MemoryContent,
@@ -41,12 +43,17 @@ export class VirtualFiles implements MachineFiles {
   remove(name: string): Promise<void> {
     return this.write('write', () => {
       this.unsynced.delete(name);
+      this.syncedBytes.delete(name);
       this.put(name, null);
     });
   }
 
   openUnsynced(name: string): UnsyncedFile {
-    return { append: (bytes) => this.appendUnsynced(name, bytes), close: () => undefined };
+    return {
+      append: (bytes) => this.appendUnsynced(name, bytes),
+      sync: () => void this.syncedBytes.set(name, this.unsynced.get(name)?.length ?? 0),
+      close: () => undefined,
+    };
   }
 
   private appendUnsynced(name: string, bytes: Uint8Array): void {
@@ -59,7 +66,7 @@ export class VirtualFiles implements MachineFiles {
   /** Cuts off what was not synced at a random place, as a power failure does. */
   loseUnsynced(): void {
     for (const [name, bytes] of this.unsynced)
-      this.put(name, bytes.subarray(0, this.random.integer(0, bytes.length)));
+      this.put(name, bytes.subarray(0, this.random.integer(this.syncedBytes.get(name) ?? 0, bytes.length)));
   }
 
   put(name: string, value: Buffer | null): void {
