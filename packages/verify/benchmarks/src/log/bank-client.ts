@@ -1,8 +1,9 @@
 /** A remote client of bank-member.ts, in a process of its own: `bank-client.js KIND ADDRESS CONTROL_PORT`. log-loads.ts describes the kinds. */
-import { Agent, request } from 'node:http';
+import { Agent, get, request } from 'node:http';
 import { connect, type Socket } from 'node:net';
+import { createInterface } from 'node:readline';
 import { connectLog } from '@kvd/client';
-import { serveLoad } from './load-server.js';
+import { percentileOf, serveLoad, sharedClockMs } from './load-server.js';
 
 const ACCOUNTS = 10_000;
 
@@ -12,6 +13,8 @@ const agent = new Agent({ keepAlive: true });
 const idleSockets: Socket[] = [];
 let count = 0;
 let entries = client.entries({ follow: false });
+let events = client.events({ follow: false });
+const eventLatencies: number[] = [];
 
 function nextPayment(): object {
   count += 1;
@@ -60,14 +63,43 @@ async function readEntry(): Promise<void> {
   if ((await entries.next()).done === true) entries = client.entries({ follow: false });
 }
 
+async function readEvent(): Promise<void> {
+  if ((await events.next()).done === true) events = client.events({ follow: false });
+}
+
+function onEvents({ events: [event] }: { readonly events: readonly unknown[] }): void {
+  eventLatencies.push(sharedClockMs() - (event as { sentMs: number }).sentMs);
+}
+
+/** Only the first consumer is timed. */
+async function consume(number: number): Promise<void> {
+  const own = await connectLog({ endpoints: address, timeoutMs: 60_000 });
+  for await (const item of own.events({ from: 1 })) if (number === 0) onEvents(item);
+}
+
+const CONSUMERS: Readonly<Record<string, () => unknown>> = {
+  consumer: () => consume(0),
+  consumers: () => Array.from({ length: 100 }, (_, number) => consume(number)),
+  'http-consumer': () =>
+    get(`http://${address}/v1/log/events?from=1`, (input) =>
+      createInterface({ input }).on('line', (line) => {
+        if (line.startsWith('data: ')) onEvents(JSON.parse(line.slice('data: '.length)));
+      }),
+    ),
+};
+
 const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   submit: () => client.submit(nextPayment()),
   query: () => client.query('balance', `account ${count++ % ACCOUNTS}`),
   entries: readEntry,
+  events: readEvent,
   http: post,
   'http-raw': postRaw,
 };
-const submit = CALLS[kind];
-if (submit === undefined) throw new Error(`unknown kind ${kind}`);
+const submit = CALLS[kind] ?? (() => Promise.reject(new Error(`${kind} makes no calls`)));
+CONSUMERS[kind]?.();
 
-serveLoad({ isLeader: false, submit }, Number(controlPort));
+serveLoad(
+  { isLeader: false, submit, takeEventMs: () => percentileOf(eventLatencies.splice(0), 0.5) },
+  Number(controlPort),
+);

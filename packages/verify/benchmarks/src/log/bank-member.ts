@@ -6,12 +6,14 @@ import { randomUUID } from 'node:crypto';
 import { DatabaseSync } from 'node:sqlite';
 import { json } from 'node:stream/consumers';
 import { type Machine, openLog, Rejection } from '@kvd/log-library';
-import { ignoreRejection, serveLoad } from './load-server.js';
+import { ignoreRejection, serveLoad, sharedClockMs } from './load-server.js';
 
 interface Payment {
   readonly account: string;
   readonly cents: number;
   readonly reference: string;
+  /** By a clock that the processes share. */
+  readonly sentMs?: number;
 }
 
 const ACCOUNTS = 10_000;
@@ -22,10 +24,11 @@ let balances = new Map<string, number>();
 
 function inMemory(): Machine<Payment, number> {
   return {
-    apply({ account, cents }) {
+    apply({ account, cents, sentMs }, { emit }) {
       if (kind === 'rejections' && cents % 2 === 1) throw refused;
       const balance = (balances.get(account) ?? 0) + cents;
       balances.set(account, balance);
+      if (kind === 'events') emit({ account, balance, sentMs });
       return balance;
     },
     snapshot: () => [Buffer.from(JSON.stringify([...balances]))],
@@ -81,7 +84,7 @@ const log = await openLog({
   peers,
   data: 'data',
   machine,
-  retainBytes: kind === 'retained' ? 2 ** 30 : 0,
+  retainBytes: kind === 'retained' ? 2 ** 30 : undefined,
   clients: {
     check({ account, cents }: Payment) {
       if (typeof account !== 'string' || !Number.isSafeInteger(cents)) throw new Error('this is no payment');
@@ -89,6 +92,7 @@ const log = await openLog({
     },
     queries: { balance: (account: string) => balances.get(account) ?? 0 },
     entries: () => true,
+    events: () => true,
   },
 });
 let count = 0;
@@ -106,6 +110,7 @@ serveLoad(
         reference: `invoice ${count} of this year`,
       };
       if (kind === 'rejections') return log.submit(payment).catch(ignoreRejection);
+      if (kind === 'events') return log.submit({ ...payment, sentMs: sharedClockMs() });
       return kind === 'json' || kind === 'retained'
         ? log.submit(payment)
         : log.submit(payment, { id: randomUUID() });

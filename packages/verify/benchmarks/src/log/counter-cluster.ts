@@ -53,6 +53,7 @@ export interface Load {
 export interface LoadResult {
   readonly commands: number;
   readonly seconds: number;
+  readonly medianMs: number;
   readonly p99Ms: number;
 }
 

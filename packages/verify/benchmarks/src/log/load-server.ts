@@ -8,6 +8,8 @@ import type { LoadResult } from './counter-cluster.js';
 export interface LoadedLog {
   readonly isLeader: boolean;
   submit(command: Uint8Array): Promise<unknown>;
+  /** For a consumer: the median time from a command's submission to the arrival of its event, since the last call. */
+  takeEventMs?(): number;
 }
 
 export function serveLoad(log: LoadedLog, port: number): void {
@@ -16,6 +18,12 @@ export function serveLoad(log: LoadedLog, port: number): void {
       response.end(JSON.stringify(value)),
     );
   }).listen(port, '127.0.0.1');
+}
+
+export const sharedClockMs = (): number => Number(process.hrtime.bigint() / 1_000n) / 1_000;
+
+export function percentileOf(values: readonly number[], fraction: number): number {
+  return Float64Array.from(values).sort()[Math.floor(fraction * values.length)] ?? Number.NaN;
 }
 
 /** For a load in which the machine rejects commands. */
@@ -39,13 +47,15 @@ async function load(log: LoadedLog, inFlight: number, bytes: number, seconds: nu
   return {
     commands: latencies.length,
     seconds: (performance.now() - startMs) / 1_000,
-    p99Ms: Float64Array.from(latencies).sort()[Math.floor(0.99 * latencies.length)] ?? Number.NaN,
+    medianMs: percentileOf(latencies, 0.5),
+    p99Ms: percentileOf(latencies, 0.99),
   };
 }
 
 async function respond(log: LoadedLog, { pathname, searchParams }: URL): Promise<unknown> {
   if (pathname === '/leads') return log.isLeader;
   if (pathname === '/memory') return { live: liveBytes(), resident: process.memoryUsage.rss() };
+  if (pathname === '/event-ms') return log.takeEventMs?.() ?? null;
   if (pathname === '/cpu') return ownCpuUs();
   const number = (name: string): number => Number(searchParams.get(name));
   return load(log, number('inFlight'), number('bytes'), number('seconds'));

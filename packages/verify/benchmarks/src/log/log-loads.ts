@@ -20,6 +20,8 @@ interface Kind {
   readonly member?: string;
   /** The kind of bank-client.ts. Default: a member makes the calls. */
   readonly client?: string;
+  /** The kind of bank-client.ts that follows the events meanwhile. */
+  readonly consumer?: string;
   /** Default: 64. */
   readonly inFlight?: number;
 }
@@ -45,10 +47,31 @@ const KINDS = {
     client: 'entries',
     inFlight: 1,
   },
+  events: { title: 'a small object with an event, and a consumer of connectLog()', consumer: 'consumer' },
+  'events-one': { title: 'the same, 1 in flight', member: 'events', consumer: 'consumer', inFlight: 1 },
+  'events-http': { title: 'an event, and a consumer over HTTP', member: 'events', consumer: 'http-consumer' },
+  'events-100': {
+    title: 'an event, and 100 consumers of connectLog()',
+    member: 'events',
+    consumer: 'consumers',
+  },
+  'events-catch-up': {
+    title: 'events that one consumer gets from disk',
+    member: 'events',
+    client: 'events',
+    inFlight: 1,
+  },
   http: { title: 'a small object from node:http, on 64 connections', member: 'json', client: 'http' },
   'http-raw': { title: 'the same from bare sockets', member: 'json', client: 'http-raw' },
 } satisfies Record<string, Kind>;
 type Name = keyof typeof KINDS;
+
+interface Result {
+  readonly rate: number;
+  readonly callUs: number;
+  /** From the submission of a command to the arrival of its event. */
+  readonly eventUs: number | undefined;
+}
 
 const LOAD = { inFlight: 64, bytes: 0 };
 const SOAK_SAMPLE_SECONDS = 30;
@@ -72,27 +95,45 @@ export const benchmark = defineBenchmark({
     if (minutes > 0) return soak(minutes, sandbox);
     const loads = ((names.length > 0 ? names : Object.keys(KINDS)) as Name[]).map((name) => ({
       name,
-      rates: [] as number[],
+      results: [] as Result[],
     }));
     for (let round = 1; round <= rounds; round += 1)
-      for (const { name, rates } of loads) rates.push(await measure(name, seconds));
-    const rows = loads.map(({ name, rates }) => [KINDS[name].title, formatSpread(rates)]);
-    console.log(markdownTable([`${LOAD.inFlight} in flight`, 'calls per second'], rows));
+      for (const { name, results } of loads) results.push(await measure(name, seconds));
+    const rows = loads.map(({ name, results }) => [
+      KINDS[name].title,
+      formatSpread(results.map(({ rate }) => rate)),
+      formatSpread(results.map(({ callUs }) => callUs)),
+      results[0]?.eventUs === undefined ? '' : formatSpread(results.map(({ eventUs = 0 }) => eventUs)),
+    ]);
+    console.log(
+      markdownTable(
+        [`${LOAD.inFlight} in flight`, 'calls per second', 'median call, µs', 'median event, µs'],
+        rows,
+      ),
+    );
   },
 });
 
-async function measure(name: Name, seconds: number): Promise<number> {
-  const { member = name, client, inFlight = LOAD.inFlight }: Kind = KINDS[name];
+async function measure(name: Name, seconds: number): Promise<Result> {
+  const { member = name, client, consumer, inFlight = LOAD.inFlight }: Kind = KINDS[name];
   const sandbox = new Sandbox();
   try {
     const leader = await startCounter(bankMember(member), sandbox);
     const follower = leader.members.find(({ url }) => url !== leader.url) ?? leader;
-    if (name === 'entries') await runLoad(leader, LOAD, seconds);
+    if (name === 'entries' || name === 'events-catch-up') await runLoad(leader, LOAD, seconds);
     const local = name === 'follower' ? follower : leader;
     const caller = client === undefined ? local : await startClient(client, leader, sandbox);
+    const reader = consumer === undefined ? null : await startClient(consumer, leader, sandbox);
+    const takeEventUs = async () =>
+      reader ? 1_000 * (await fetchJson<number>(`${reader.url}/event-ms`)) : undefined;
     await runLoad(caller, { ...LOAD, inFlight }, seconds);
+    await takeEventUs();
     const result = await runLoad(caller, { ...LOAD, inFlight }, seconds);
-    return result.commands / result.seconds;
+    return {
+      rate: result.commands / result.seconds,
+      callUs: 1_000 * result.medianMs,
+      eventUs: await takeEventUs(),
+    };
   } finally {
     await sandbox.close();
   }
