@@ -41,7 +41,9 @@ function modelOf(orders: readonly Placed[], firstWithFee: number): unknown[] {
       const [buyer, seller] =
         order.side === 'buy' ? [order.trader, best.trader] : [best.trader, order.trader];
       const blank = { command: order.index, buyer, seller, price: best.price, quantity: 0, fee: 0 };
-      const trade = trades.getOrInsert(`${order.index} ${best.index}`, blank);
+      const key = `${order.index} ${best.index}`;
+      const trade = trades.get(key) ?? blank;
+      trades.set(key, trade);
       trade.quantity += 1;
       trade.fee += order.index >= firstWithFee ? 1 : 0;
     }

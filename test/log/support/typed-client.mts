@@ -1,4 +1,5 @@
 // Is compiled against the packed file, beside the order book. Each line after `@ts-expect-error` must not compile.
+/* oxlint-disable typescript/no-explicit-any, typescript/no-misused-promises -- These are among the cases. */
 import { connectLog, type KvdError, type LogClient, type Rejection } from 'kvd';
 import { type Log, type Machine, openLog, replayLog } from 'kvd/log';
 import { Book, clientsOf, type Trade } from './book.mts';

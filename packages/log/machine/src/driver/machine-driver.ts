@@ -320,7 +320,7 @@ export class MachineDriver {
   async restore(
     snapshot: MachineSnapshot<AsyncIterable<Uint8Array>>,
     context: RestoreContext,
-    unpublished: EncodedEvents[],
+    unpublished: EncodedEvents[] = [],
   ): Promise<void> {
     await this.discard();
     usedMachines.add(this.machine);
