@@ -31,7 +31,7 @@ test('an unexpected exception goes to the operator, and not to the caller', asyn
     meant: () => Promise.reject(new KvdError('KVD_FORBIDDEN', 'not yours')),
   };
   const log = await logs.openOne({
-    clients: { check: () => true, queries, entries: broken },
+    clients: { check: broken, queries, entries: broken },
     log: (line) => lines.push(line),
   });
   const client = await logs.connect(log);
@@ -44,6 +44,9 @@ test('an unexpected exception goes to the operator, and not to the caller', asyn
   }
   t.match(await warning, [{ message: /queries.broken has thrown SyntaxError.*secret/ }]);
   await t.rejects(client.entries().next(), { code: 'KVD_FORBIDDEN', message });
+  await t.rejects(client.submit(1), { code: 'KVD_BAD_REQUEST', message });
+  t.match(await post(log, 'commands', '1'), { status: 400, message });
+  t.match(lines.join('\n'), /"callback":"clients.check".*secret/);
   await t.rejects(client.query('meant'), { code: 'KVD_FORBIDDEN', message: 'not yours' });
 });
 

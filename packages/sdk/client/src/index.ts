@@ -113,6 +113,7 @@ export type {
   ConnectLogOptions,
   LogClient,
   LogClientEntry,
+  LogClientStatus,
   UncertainLogClientEntry,
   LogClientEvents,
   LogEntriesOptions,

@@ -9,6 +9,8 @@ import { LogLimiter } from '@kvd/transport';
 import type { Caller } from './options.js';
 
 const LOG_INTERVAL_MS = 1_000;
+/** The classes with which the language reports a bug. Their messages quote values. Subclasses are the application's own. */
+const BUG_CLASSES: readonly unknown[] = [TypeError, RangeError, ReferenceError, SyntaxError];
 
 export class CallbackFailures {
   readonly #logLimiter = new LogLimiter(LOG_INTERVAL_MS);
@@ -30,6 +32,12 @@ export class CallbackFailures {
       'KVD_BAD_REQUEST',
       `${callback} has thrown an exception, which the replica has logged; only the message of a Rejection or a KvdError is shown to a caller`,
     );
+  }
+
+  /** A check refuses by throwing any error, so only the classes that mean a bug are kept from the caller. */
+  refusalFor(thrown: unknown, caller: Caller): unknown {
+    const isBug = thrown instanceof Error && BUG_CLASSES.includes(thrown.constructor);
+    return isBug ? this.errorFor(thrown, 'clients.check', caller) : thrown;
   }
 
   #report(reason: string, callback: string, { name: caller }: Caller): void {

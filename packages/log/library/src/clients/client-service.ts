@@ -69,7 +69,12 @@ export class ClientService {
     const state = this.#replica()?.state;
     // This program applies no command of a version that it has dropped.
     if (state) this.#version = Math.max(state.version, state.driver.oldestVersion);
-    const answer: unknown = this.#options.check(command, caller, { version: this.#version });
+    let answer: unknown;
+    try {
+      answer = this.#options.check(command, caller, { version: this.#version });
+    } catch (thrown) {
+      throw this.#failures.refusalFor(thrown, caller);
+    }
     if (answer === true) return;
     throw new KvdError(
       'KVD_BAD_REQUEST',
