@@ -20,28 +20,12 @@ export const LOG_CAPABILITIES = {
   'stored-rejections': 10,
 
   // Release 0.10.0
-  /** A log keeps its history when a snapshot skips later slots, and records those as a gap. */
-  'log-gaps': 12,
-  /** A replica of `kvd/log` sends the indexes of old commands to a peer that lacks them. */
-  'index-repair': 12,
-  /** `kvd/log` records on disk which commands were rejected. */
-  'recorded-outcomes': 12,
-  /** A restore or a recovery of `kvd/log` leaves a gap in the indexes. */
-  'index-jumps': 12,
   /** `kvd/log` tells a retry from another command with the same id by a checksum, and not by SHA-256. */
   'crc-fingerprints': 12,
 
   // Release 0.11.0
-  /** The replicas of `kvd/log` compare which commands they have rejected, and record only what they agree on. */
-  'agreed-outcomes': 13,
   /** A command or a result of `kvd/log` says which of its byte arrays are Buffers. */
   'buffer-values': 13,
-  /** The log of `kvd/log` has the sessions of remote clients. */
-  'client-sessions': 13,
-  /** A snapshot of `kvd/log` records through which index a replay with `skip` has rewritten the history. */
-  'rewritten-indexes': 13,
-  /** The log of `kvd/log` says whether a version began with a migration, so that no replay leaves that out. */
-  'recorded-migrations': 13,
 
   // Release 0.12.0
   /** The log on disk keeps the pointers to chosen slots in its commit records, and not in a record for each. */

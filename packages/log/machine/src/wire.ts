@@ -93,11 +93,11 @@ const ENTRIES = {
    */
   'stamped-group': [4, { ...groupHeader, commands, seenMs }],
   'set-id-retention': [5, { retentionMs: uint('retention') }],
-  /** A restore or a recovery writes it, alone in its slot (index-jumps.ts). Requires the capability `index-jumps`. */
+  /** A restore or a recovery writes it, alone in its slot (index-jumps.ts). */
   'skip-indexes': [6, { nextIndex: uint('index') }],
-  /** Outcomes that an archive has missed (archive-records.ts). It changes no state. Requires the capability `agreed-outcomes`. */
+  /** Outcomes that an archive has missed (archive-records.ts). It changes no state. */
   'late-outcomes': [7, { outcomes: runsCodec }],
-  /** Like `set-version`, with at least one migration. Requires the capability `recorded-migrations`. */
+  /** Like `set-version`, with at least one migration. */
   'migrate-to-version': [8, { version, preparedSlot: uint('slot') }],
   /** Like `set-version`, with the versions whose migrations run. Requires the capability `listed-migrations`. */
   'begin-version': [
@@ -108,7 +108,7 @@ const ENTRIES = {
   events: [13, { after: uint('index'), lastIndex: uint('index'), chunk: eventChunkCodec }],
   /** The founders whose initial state is the cluster's (founding.ts). Requires the capability `one-initial-state`. */
   'initial-state': [12, { founders: list('founders', MEMBERS_MAX, uint('replica id')) }],
-  /** The sessions of remote clients (client-sessions.ts). They require the capability `client-sessions`. */
+  /** The sessions of remote clients (client-sessions.ts). */
   'open-client': [16, { key: sessionFields.key, owner: ownerCodec }],
   'client-group': [
     17,
@@ -201,17 +201,17 @@ const MESSAGES = {
   'index-query': [67, slotRange],
   /** All records of a part of the range after `querySlot`. `slot` is 0 if the sender has none. */
   'index-reply': [68, { querySlot: uint('slot'), ...slotRange, pages: indexPages }],
-  /** The sender's latest outcomes (outcome-agreement.ts). This and the next two require the capability `agreed-outcomes`. */
+  /** The sender's latest outcomes (outcome-agreement.ts). */
   votes: [69, votes],
   /** Asks for the outcomes of the commands from `first` to before `end`. */
   'votes-query': [70, indexRange],
   /** All that the sender knows of a first part of that range. */
   'votes-reply': [71, { ...indexRange, ...votes, agreed: runsCodec }],
-  /** The sender awaits its repair (divergence-reports.ts). Requires the capability `agreed-outcomes`. */
+  /** The sender awaits its repair (divergence-reports.ts). */
   'divergence-report': [72, {}],
   /** Asks the leader for a comparison of states that covers the slot. Requires the capability `requested-comparisons`. */
   'comparison-request': [73, { slot: uint('slot') }],
-  /** Asks for the outcome of a client's call (client-submitter.ts). Requires the capability `client-sessions`. */
+  /** Asks for the outcome of a client's call (client-submitter.ts). */
   'result-query': [80, { ...sessionFields, sequence: uint('sequence') }],
   /** The outcome is empty if the sender lacks it too. */
   'result-reply': [
