@@ -9,11 +9,15 @@ import { callEventOf, standingIn, type StoredHistory, undoneIn, withOuterSteps }
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import { type Call, FINISH_STEP, type JobScope, quoted } from './call.js';
 import type { CallLog } from './call-log.js';
-import type { CallContext } from './context.js';
 import type { StepCall } from './step-call.js';
 
 /** How long a compensation waits for the function of a step that has timed out, which may never end. */
 const OVERDUE_STEP_WAIT_MS = 10_000;
+
+interface CompensationsContext {
+  readonly calls: CallLog;
+  warnOnce(subject: string, what: string, advice: string): void;
+}
 
 export class Compensations {
   /** The functions of `job.nonCancelable()` and the compensating calls that are under way, and those calls that have failed (rule J22). */
@@ -29,7 +33,7 @@ export class Compensations {
   /** What begins each compensation that is waiting for earlier calls, with its condition. */
   readonly delayed = new Map<() => void, () => boolean>();
 
-  constructor(private readonly context: CallContext & { readonly calls: CallLog }) {}
+  constructor(private readonly context: CompensationsContext) {}
 
   load(history: StoredHistory): void {
     this.standing = new Set(standingIn(history));
