@@ -108,9 +108,8 @@ export type { AppendOptions, Journal } from './journal/journal.js';
 export type { JournalEntry } from './journal/journal-entry.js';
 export type { JournalState } from './journal/list-journals.js';
 export type { JournalReadOptions } from './journal/read-journal.js';
-export { connectLog } from './log/log-client.js';
+export { type ConnectLogOptions, connectLog } from './log/connect-log.js';
 export type {
-  ConnectLogOptions,
   LogClient,
   LogClientEntry,
   LogClientStatus,
