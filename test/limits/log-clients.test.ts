@@ -100,7 +100,7 @@ test('results of queries that nobody reads', async (t) => {
   const raws = await Promise.all(times(170, () => replica.webSocket()));
   for (const { ws, request } of raws) {
     ws.pause();
-    times(8, () => request({ type: 'query', name: 'sized', args: LARGE_NUMBER }));
+    void times(8, () => request({ type: 'query', name: 'sized', args: LARGE_NUMBER }));
   }
   await replica.until('transfer_bytes', '"out"', isNearlyFull);
   await replica.verify();
@@ -139,7 +139,7 @@ test('pending queries that never return, with arguments that are much larger onc
   const raws = await Promise.all(times(53, () => replica.webSocket()));
   let refusals = 0;
   for (const { request } of raws)
-    times(8, () => request({ type: 'query', name: 'never', args }).then(() => (refusals += 1)));
+    void times(8, () => request({ type: 'query', name: 'never', args }).then(() => (refusals += 1)));
   await until(() => refusals >= 8 * raws.length - 44, 'the refusals');
   for (const { ws } of raws) ws.terminate();
   await replica.verify();

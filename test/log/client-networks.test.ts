@@ -84,7 +84,11 @@ test('a reader asks the other replicas behind the balancer before it reports KVD
   const logs = new ClientLogs(t);
   const network = await privateNetwork(t);
   const forgetful = { snapshotSlots: 2, retainBytes: 0 };
-  const cluster = await logs.openCluster((id) => ({ ...network.optionsOf(id), alpha: 2, ...(id === 1 && forgetful) }));
+  const cluster = await logs.openCluster((id) => ({
+    ...network.optionsOf(id),
+    alpha: 2,
+    ...(id === 1 && forgetful),
+  }));
   const client = await logs.connect(cluster[0], { endpoints: network.balancer.address });
   await until(async () => {
     await client.submit({ reject: {}, padding: new Uint8Array(1_000_000) }).catch(() => undefined);

@@ -101,7 +101,7 @@ test("a client's bytes are accepted exactly if their value would be", async (t) 
     .map(
       ([first, fields, levels]) => `[${first},${'['.repeat(levels)}{${fields.join()}}${']'.repeat(levels)}]`,
     );
-  fc.assert(
+  await fc.assert(
     fc.property(json, (text) => agree(Buffer.from(text))),
     { numRuns: 1_000 },
   );

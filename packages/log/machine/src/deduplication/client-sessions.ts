@@ -184,7 +184,7 @@ export class ClientSessions {
     session.results.push({ sequence, outcome: new Uint8Array(outcome) });
     this.count(session, RESULT_OVERHEAD_BYTES + outcome.length);
     while (this.resultBytes > this.resultBytesMax) {
-      const holders = [...this.byKey.values().filter(({ resultBytes }) => resultBytes > 0)];
+      const holders = [...this.byKey.values()].filter(({ resultBytes }) => resultBytes > 0);
       const elsewhere = holders.filter(({ isConnected }) => !isConnected);
       const victim =
         elsewhere.find(({ usedMs }) => session.usedMs - usedMs > ABANDONED_MS) ??
