@@ -33,9 +33,9 @@ export class ProcessRecorder {
     this.observeNode();
     this.observeLearner();
     this.observeTruncation();
-    wrap(this.replica.log.internals.traffic, 'transmit', (transmit) => (envelopes, onUnsent) => {
+    wrap(this.replica.log.internals.traffic, 'transmit', (transmit) => (envelopes, ...others) => {
       for (const { message } of envelopes) this.onSent(message);
-      transmit(envelopes, onUnsent);
+      transmit(envelopes, ...others);
     });
   }
 
