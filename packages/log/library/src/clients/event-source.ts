@@ -18,6 +18,7 @@ const PROGRESS_MS = 10_000;
 /** The event loop gets a turn after this many calls of the filter. */
 const EVENTS_PER_TURN = 2_048;
 const TEXT_LENGTH = 256 * 1024;
+const SHARED_BYTES_MAX = 16 * 1024;
 
 /** Turns the allowed commands into items. `next` follows the last command that was examined. */
 type Format<Item> = (
@@ -27,6 +28,25 @@ type Format<Item> = (
 
 const writer = new EventWriter();
 const utf8 = new TextDecoder();
+
+interface SplitCommand {
+  readonly events: readonly Uint8Array[];
+  /** Null for a large command, whose events are decoded one at a time. */
+  readonly values: readonly unknown[] | null;
+}
+
+/** Readers that keep up get the same commands, and decoding would be most of their work. The filter's values are never sent. */
+const shared = new WeakMap<EncodedEvents, SplitCommand>();
+
+function sharedBy(command: EncodedEvents): SplitCommand {
+  const known = shared.get(command);
+  if (known !== undefined) return known;
+  const events = splitEvents(command.bytes);
+  if (command.bytes.length > SHARED_BYTES_MAX) return { events, values: null };
+  const split = { events, values: events.map(decodeValue) };
+  shared.set(command, split);
+  return split;
+}
 
 export function eventSource<Item>(
   service: ClientService,
@@ -45,10 +65,11 @@ export function eventSource<Item>(
         const allowed: EncodedEvents[] = [];
         try {
           for (const command of commands) {
-            const events = splitEvents(command.bytes);
+            const { events, values } = sharedBy(command);
             const kept: Uint8Array[] = [];
-            for (const event of events) {
-              if (service.allowsEvent(decodeValue(event), caller)) kept.push(event);
+            for (const [at, event] of events.entries()) {
+              if (service.allowsEvent(values === null ? decodeValue(event) : values[at], caller))
+                kept.push(event);
               if (++calls % EVENTS_PER_TURN === 0)
                 await new Promise<void>((resolve) => setImmediate(resolve));
             }

@@ -46,7 +46,8 @@ export interface ClientsOptions<Event = unknown> {
   readonly entries?: ((caller: Caller) => boolean) | undefined;
   /**
    * Returns true if the caller may get this event, with `events()`. It must be synchronous, and should depend only on its arguments,
-   * because it runs whenever the event is read. An exception ends that reader with KVD_FORBIDDEN. Default: nobody may read events.
+   * because it runs whenever the event is read. It must not change the event, which other calls may get too.
+   * An exception ends that reader with KVD_FORBIDDEN. Default: nobody may read events.
    */
   readonly events?: { filter(event: Event, caller: Caller): boolean }['filter'] | undefined;
   /** Returns true if the caller may copy the whole state, with `snapshot()`. Default: nobody may. */
