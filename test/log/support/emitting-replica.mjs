@@ -30,7 +30,6 @@ await using log = await openLog({
     },
   },
 });
-await log.backup().then((backup) => backup.destroy());
 await log.submit(1);
 await log.submit(1);
 const items = await Array.fromAsync(log.events({ from: 1, follow: false }));

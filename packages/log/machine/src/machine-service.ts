@@ -119,8 +119,14 @@ export class MachineService implements MachineMode {
     return (
       this.versions.holdsCommands ||
       this.deps.state.driver.outbox.bytes > OUTBOX_BYTES_MAX ||
-      (this.deps.state.metadata.head.index === 0 && this.founding.holdsCommands)
+      (this.deps.state.metadata.head.index === 0 && (this.founding.holdsCommands || this.lacksBase))
     );
+  }
+
+  /** Without a peer, only the initial snapshot could rebuild a machine's own storage if its first command is cut short (E5). */
+  private get lacksBase(): boolean {
+    const { state, log } = this.deps;
+    return state.driver.hasOwnStorage && state.initial.isWriting && log.cluster.members.length === 1;
   }
 
   /** Readers of entries are left out, because they wait for as long as the log is open. */
