@@ -8,6 +8,7 @@ import {
   type CommandEvents,
   type Log,
   Rejection,
+  recoverLog,
   replayLog,
   restoreLog,
 } from '@kvd/log-library';
@@ -270,4 +271,22 @@ t.test('a machine with its own storage loses no event if it dies right after its
     '"total":7',
     'storage that is ahead of the log is not restored',
   );
+});
+
+t.test('an event can contain a command with any field names, beside values that JSON lacks', async (t) => {
+  const { logs, log } = await openOne(t);
+  const wrap = { '\ud800': [1], [`\uFEFF${'x'.repeat(70)}`]: { '\udc00': 2 } };
+  const client = await logs.connect(log);
+  await client.submit({ wrap });
+  t.strictSame(await readAll(client), [[1, { zero: -0, in: [{ wrap }], again: wrap }]]);
+});
+
+t.test('a recovery keeps the unpublished events of a machine with its own storage', async (t) => {
+  const data = new ClientLogs(t).path('1');
+  const program = path.join(import.meta.dirname, 'support/emitting-replica.mjs');
+  const run = (killAt: number) =>
+    spawnSync(process.execPath, [program, data, String(killAt), 'transactions'], { encoding: 'utf8' });
+  t.equal(run(1).signal, 'SIGKILL');
+  await recoverLog({ data });
+  t.strictSame(JSON.parse(run(-1).stdout), { restores: 0, totals: [1, 2, 3] });
 });

@@ -61,14 +61,20 @@ export class Book {
 
 const isAmount = (value: unknown) => Number.isInteger(value) && Number(value) > 0 && Number(value) <= 1e6;
 
-/** What clients may do. A trader sees only its own trades. On loopback, a caller has no name. */
+/** A trader acts only for itself. On loopback, a caller has no name. */
+const actsFor = ({ name }: Caller, trader: string) => name === null || name === trader;
+
 export const clientsOf = (book: Book) => ({
-  check: (command: Command) =>
+  check: (command: Command, caller: Caller) =>
+    actsFor(caller, command.trader) &&
     typeof command.trader === 'string' &&
     command.trader.length <= 64 &&
     (command.type === 'place'
       ? ['buy', 'sell'].includes(command.side) && isAmount(command.price) && isAmount(command.quantity)
       : command.type === 'cancel'),
-  queries: { orders: (trader: string) => book.orders.filter((order) => order.trader === trader) },
+  queries: {
+    orders: (trader: string, caller: Caller) =>
+      book.orders.filter((order) => order.trader === trader && actsFor(caller, trader)),
+  },
   events: ({ buyer, seller }: Trade, { name }: Caller) => [null, 'report', buyer, seller].includes(name),
 });

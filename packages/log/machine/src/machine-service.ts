@@ -11,6 +11,7 @@ import { Submitter } from './calls/submitter.js';
 import { ClientSubmitter } from './clients/client-submitter.js';
 import { DivergenceReports } from './peers/divergence-reports.js';
 import { EventPublisher } from './event-publisher.js';
+import { AWAITS_UPGRADE } from './events/outbox.js';
 import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import type { MachineMode } from './machine-mode.js';
@@ -147,7 +148,10 @@ export class MachineService implements MachineMode {
   }
 
   get pendingUpgrade(): string {
-    return this.versions.pendingUpgrade;
+    const { log, state } = this.deps;
+    const { bytes } = state.driver.outbox;
+    if (bytes === 0 || supports(log.cluster.version, 'events')) return this.versions.pendingUpgrade;
+    return `${bytes > OUTBOX_BYTES_MAX ? 'commands wait, because ' : ''}${AWAITS_UPGRADE}`;
   }
 
   /** The last slot that is applied, and whose record no peer is being asked for. */

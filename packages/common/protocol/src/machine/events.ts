@@ -9,10 +9,10 @@ import { VALUE_BYTES_MAX } from '../limits.js';
 import { bin } from '../msgpack/codec.js';
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
-import { decodeValue, prepareValue, type ValueLimits, writeValue } from './values.js';
+import { decodeValueWithAnyNames, prepareValue, type ValueLimits, writeValue } from './values.js';
 
-/** An event can contain its command, whose encoding may be nine times as long there. */
-const EVENT_LIMITS: ValueLimits = { bytesMax: 16 * VALUE_BYTES_MAX, depthMax: 200 };
+/** An event can contain its command, whose encoding may be nine times as long there, and which as JSON may have any field names. */
+const EVENT_LIMITS: ValueLimits = { bytesMax: 16 * VALUE_BYTES_MAX, depthMax: 200, hasAnyNames: true };
 const COMMAND_EVENTS_BYTES_MAX = 256 * 1024 * 1024;
 const CHUNK_BYTES = 512 * 1024;
 /** What a part takes at most besides its bytes. */
@@ -77,8 +77,10 @@ export function splitEvents(bytes: Uint8Array): Uint8Array[] {
   return events;
 }
 
+export const decodeEvent = decodeValueWithAnyNames;
+
 export function decodeEvents({ index, timeMs, bytes }: EncodedEvents) {
-  return { index, timeMs, events: splitEvents(bytes).map(decodeValue) };
+  return { index, timeMs, events: splitEvents(bytes).map(decodeEvent) };
 }
 
 const chunkWriter = new MsgpackWriter();

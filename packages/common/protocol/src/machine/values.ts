@@ -27,6 +27,8 @@ import { errorMessage } from '../text/error-text.js';
 export interface ValueLimits {
   readonly bytesMax: number;
   readonly depthMax: number;
+  /** MessagePack then also carries the field names that UTF-8 would change, as JSON does. It needs decodeValueWithAnyNames(). */
+  readonly hasAnyNames?: boolean;
 }
 
 /** Marks a function that is omitted from objects, so that a value may contain the context of `apply()`, which has `emit`. */
@@ -36,6 +38,8 @@ const DEPTH_MAX = 100;
 const COMMAND_LIMITS: ValueLimits = { bytesMax: VALUE_BYTES_MAX, depthMax: DEPTH_MAX };
 /** The MessagePack extension type of a string in UTF-16. */
 const UTF16_EXTENSION = 1;
+/** With `hasAnyNames`, this extension begins an array that stands for an object, and has its pairs of a name and a value. */
+const PAIRS_EXTENSION = 2;
 /** The decoder keeps the byte order mark of a string of up to this length, such as the first column name of a CSV file. */
 const SHORT_STRING_LENGTH = 64;
 /** MessagePack's formats for bytes whose length takes one, two and four bytes. */
@@ -215,7 +219,15 @@ export function decodeValue(bytes: Uint8Array): unknown {
   if (format >= BIN_8 && format <= BIN_32)
     return copyOf(bytes.subarray(start + headerBytesOf(format)), start > 0);
   const decoded = decoder.decode(start === 0 ? bytes : bytes.subarray(start));
-  return fromDecoded(decoded, { bytes, prefixBytes: start, byteArrays: 0 });
+  return fromDecoded(decoded, { bytes, prefixBytes: start, byteArrays: 0, hasAnyNames: false });
+}
+
+/** Like decodeValue(), for a value that was encoded with `hasAnyNames`. */
+export function decodeValueWithAnyNames(bytes: Uint8Array): unknown {
+  if ((bytes[0] as number) < 0x80) return JSON.parse(utf8.decode(bytes));
+  const prefixBytes = bufferPrefixBytesOf(bytes);
+  const decoded = decoder.decode(bytes.subarray(prefixBytes));
+  return fromDecoded(decoded, { bytes, prefixBytes, byteArrays: 0, hasAnyNames: true });
 }
 
 /**
@@ -292,6 +304,7 @@ function isPlainJson(value: unknown, size: SizeGuard, depth: number): boolean {
 interface Decoding {
   readonly bytes: Uint8Array;
   readonly prefixBytes: number;
+  readonly hasAnyNames: boolean;
   /** How many were visited so far. */
   byteArrays: number;
 }
@@ -301,7 +314,11 @@ function fromDecoded(value: unknown, decoding: Decoding): unknown {
   if (typeof value !== 'object' || value === null) return value;
   if (isUint8Array(value)) return copyOf(value, isNextBuffer(decoding));
   if (value instanceof ExtData) return Buffer.from(value.data as Uint8Array).toString('utf16le');
-  if (Array.isArray(value)) return value.map((item) => fromDecoded(item, decoding));
+  if (Array.isArray(value)) {
+    const items = value.map((item) => fromDecoded(item, decoding));
+    const isPairs = decoding.hasAnyNames && value[0] instanceof ExtData && value[0].type === PAIRS_EXTENSION;
+    return isPairs ? Object.fromEntries(items.slice(1) as [string, unknown][]) : items;
+  }
   const fields = value as Record<string, unknown>;
   for (const name of Object.keys(fields))
     if (typeof fields[name] === 'object') fields[name] = fromDecoded(fields[name], decoding);
@@ -353,7 +370,7 @@ function toEncodable(value: unknown, conversion: Conversion, depth: number): unk
   }
   // The encoder does not recognize the Date of another realm, such as a test runner's.
   if (isDate(value)) return new Date(value.getTime());
-  const { depthMax } = conversion.size.limits;
+  const { depthMax, hasAnyNames = false } = conversion.size.limits;
   if (depth > depthMax) throw notEncodable(conversion.what, `a cycle, or more than ${depthMax} levels`);
   if (Array.isArray(value)) return value.map((item) => toEncodable(item, conversion, depth + 1));
   const copy: Record<string, unknown> = {};
@@ -361,11 +378,13 @@ function toEncodable(value: unknown, conversion: Conversion, depth: number): unk
     const field = (value as Record<string, unknown>)[name];
     if (typeof field === 'function' && NOT_DATA in field) continue;
     conversion.size.addField(name, field);
-    if (name === '__proto__' || !survivesUtf8(name))
+    if (name === '__proto__' || !(hasAnyNames || survivesUtf8(name)))
       throw notEncodable(conversion.what, `a field named ${JSON.stringify(name)}`);
     copy[name] = toEncodable(field, conversion, depth + 1);
   }
-  return copy;
+  if (!hasAnyNames || Object.keys(copy).every(survivesUtf8)) return copy;
+  const pairs = Object.entries(copy).map(([name, field]) => [toEncodable(name, conversion, depth), field]);
+  return [new ExtData(PAIRS_EXTENSION, NO_PREFIX), ...pairs];
 }
 
 const notEncodable = (what: string, problem: string): KvdError =>

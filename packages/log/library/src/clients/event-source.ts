@@ -2,7 +2,7 @@
 import type { EventsOptions } from '@kvd/machine';
 import {
   chunksOf,
-  decodeValue,
+  decodeEvent,
   type EncodedEvents,
   EventWriter,
   splitEvents,
@@ -43,7 +43,7 @@ function sharedBy(command: EncodedEvents): SplitCommand {
   if (known !== undefined) return known;
   const events = splitEvents(command.bytes);
   if (command.bytes.length > SHARED_BYTES_MAX) return { events, values: null };
-  const split = { events, values: events.map(decodeValue) };
+  const split = { events, values: events.map(decodeEvent) };
   shared.set(command, split);
   return split;
 }
@@ -58,17 +58,18 @@ export function eventSource<Item>(
     guard: 'events',
     hasEnd: options.follow === false,
     encode: (piece) => piece,
-    async *open(replica, signal) {
+    async *open(replica, signal, hold) {
       let calls = 0;
       let sentMs = performance.now();
       for await (const commands of replica.encodedEvents({ ...options, signal })) {
+        hold(commands.reduce((sum, { bytes }) => sum + bytes.length, 0));
         const allowed: EncodedEvents[] = [];
         try {
           for (const command of commands) {
             const { events, values } = sharedBy(command);
             const kept: Uint8Array[] = [];
             for (const [at, event] of events.entries()) {
-              if (service.allowsEvent(values === null ? decodeValue(event) : values[at], caller))
+              if (service.allowsEvent(values === null ? decodeEvent(event) : values[at], caller))
                 kept.push(event);
               if (++calls % EVENTS_PER_TURN === 0)
                 await new Promise<void>((resolve) => setImmediate(resolve));
@@ -82,10 +83,11 @@ export function eventSource<Item>(
           throw error;
         }
         const last = commands.at(-1);
-        if (last === undefined || (allowed.length === 0 && performance.now() < sentMs + PROGRESS_MS))
-          continue;
-        sentMs = performance.now();
-        yield* format(allowed, last.index + 1);
+        if (last !== undefined && (allowed.length > 0 || performance.now() >= sentMs + PROGRESS_MS)) {
+          sentMs = performance.now();
+          yield* format(allowed, last.index + 1);
+        }
+        hold(0);
       }
     },
   };
@@ -118,7 +120,7 @@ export const asMessages: Format<{ readonly text: string }> = function* (commands
       }
       // An event that is stored as JSON needs no conversion (values.ts).
       text +=
-        separator + ((event[0] as number) < 0x80 ? utf8.decode(event) : valueToJson(decodeValue(event)));
+        separator + ((event[0] as number) < 0x80 ? utf8.decode(event) : valueToJson(decodeEvent(event)));
       separator = ',';
     }
     text += ']}\n\n';

@@ -22,7 +22,8 @@ export interface CursorSource<Item, Value> {
   readonly guard: 'entries' | 'events' | 'snapshot';
   /** False if it waits for more. */
   readonly hasEnd: boolean;
-  open(replica: MachineReplica, signal: AbortSignal): AsyncIterable<Value>;
+  /** A source calls `hold` with the bytes that it keeps for later values. That throws if there is no room. */
+  open(replica: MachineReplica, signal: AbortSignal, hold: (bytes: number) => void): AsyncIterable<Value>;
   encode(value: Value): readonly [item: Item, bytes: number];
 }
 
@@ -36,6 +37,7 @@ export interface CursorQuota {
 export class PageCursor<Item> {
   private items: Item[] = [];
   private bytes = 0;
+  private heldBytes = 0;
   /** Set when the iteration has ended, with its error if it has failed. */
   private end: { readonly error: unknown } | 'done' | null = null;
   private onReady: (() => void) | null = null;
@@ -78,7 +80,7 @@ export class PageCursor<Item> {
     if (items.length === 0 && end !== null && end !== 'done') throw end.error;
     this.items = [];
     this.bytes = 0;
-    this.transfer.resize(0);
+    this.transfer.resize(this.heldBytes);
     this.onTaken?.();
     return { items, isLast: end === 'done' };
   }
@@ -95,7 +97,7 @@ export class PageCursor<Item> {
   private async fill(source: CursorSource<Item, unknown>): Promise<void> {
     // The iteration must not end before a command that was acknowledged at another replica.
     if (source.hasEnd) await this.confirmQuorum();
-    for await (const value of source.open(this.replica, this.closed.signal)) {
+    for await (const value of source.open(this.replica, this.closed.signal, (bytes) => this.hold(bytes))) {
       this.closed.signal.throwIfAborted();
       const [item, bytes] = source.encode(value);
       // The iteration also keeps the part of the file that the value is from.
@@ -113,6 +115,16 @@ export class PageCursor<Item> {
   /** A reader that can resume lets go of what it has read. A copy of the state would have to begin again, so it waits. */
   private async awaitRoom({ guard }: CursorSource<Item, unknown>, bytes: number): Promise<void> {
     if (guard !== 'snapshot' || !(await this.transfer.waitToAdd(bytes))) throw noRoomError();
+  }
+
+  /** The items count for up to a page. More than a quarter of the budget counts as a quarter, so that it can still be sent. */
+  private hold(bytes: number): void {
+    const { transfer, quota } = this;
+    const counted = bytes <= PAGE_BYTES_MAX ? 0 : Math.min(bytes, quota.pool.bytesMax / 4);
+    const added = counted - this.heldBytes;
+    if (added > 0 && !transfer.tryAdd(added)) throw noRoomError();
+    if (added < 0) transfer.resize(transfer.bytes + added);
+    this.heldBytes = counted;
   }
 
   private async confirmQuorum(): Promise<void> {

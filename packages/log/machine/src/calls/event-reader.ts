@@ -4,10 +4,11 @@
  */
 import { compareLeaders, decodeBatch, type LogHandle, NO_LEADER, UnrepairedError } from '@kvd/log-core';
 import type { Slot, SlotEntry } from '@kvd/paxos';
-import { checkOptionNames, decodeAs, type KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { checkOptionNames, decodeAs, KvdError, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
 import type { EncodedEvents } from '@kvd/protocol/machine';
 import { asPromise } from '@kvd/storage';
 import type { EventsOptions } from '../api.js';
+import { AWAITS_UPGRADE } from '../events/outbox.js';
 import { EventSequence } from '../events/published-events.js';
 import { foreignPositionError } from '../metadata/index-jumps.js';
 import type { MachineState } from '../state/machine-state.js';
@@ -32,6 +33,8 @@ export class EventReader {
     const lastIndex = follow
       ? Number.POSITIVE_INFINITY
       : Math.max(state.metadata.publishedIndex, state.driver.outbox.lastIndex);
+    if (!follow && lastIndex > 0 && !supports(this.log.cluster.version, 'events'))
+      throw new KvdError('KVD_LEVEL_TOO_LOW', AWAITS_UPGRADE);
     const endReader = state.recentEvents.addReader();
     try {
       const reading = await this.entries.begin('events()', options, checkOpen);

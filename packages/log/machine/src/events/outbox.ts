@@ -6,6 +6,9 @@
  */
 import { type EncodedEvents, EventWriter, NOT_DATA } from '@kvd/protocol/machine';
 
+export const AWAITS_UPGRADE =
+  'events wait until all members run release 0.12.0 or later, and the upgrade is final (kvctl upgrade finalize)';
+
 export class Outbox {
   /** In ascending order. */
   pending: EncodedEvents[] = [];

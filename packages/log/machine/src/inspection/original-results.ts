@@ -1,6 +1,6 @@
 /** Keeps the results and events of a replay without `skip` in a file, and compares those of the replay with `skip`, in the same order. */
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
-import { decodeValue, encodeValue, type Outcome, splitEvents } from '@kvd/protocol/machine';
+import { decodeEvent, decodeValue, encodeValue, type Outcome, splitEvents } from '@kvd/protocol/machine';
 import type { DraftFile, MachineFiles } from '../ports.js';
 import { readRecords, writeRecords } from '../records.js';
 import type { ChangedCommand, CommandEffects } from './results.js';
@@ -101,7 +101,7 @@ function decode([result, events]: EncodedEffects, outcome?: Outcome): CommandEff
   const rejection = outcome?.type === 'failed' ? outcome.cause : undefined;
   return {
     result: result === null ? rejection : (decodeValue(result) as unknown[])[0],
-    events: splitEvents(events).map(decodeValue),
+    events: splitEvents(events).map(decodeEvent),
   };
 }
 

@@ -16,7 +16,7 @@ import type { Slot, Value } from '@kvd/paxos';
 import { bin, type Decoded, decodeAs, encodeAs, PAGE_BYTES_MAX, record, uint } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
 import { type BlockContent, encodeBlocks } from '@kvd/storage';
-import type { Outbox } from '../events/outbox.js';
+import { Outbox } from '../events/outbox.js';
 import { OutboxRecordWriter, RecoveredOutbox } from '../events/outbox-records.js';
 import type { MachineFiles } from '../ports.js';
 import { numberedFiles } from '../files/numbered-files.js';
@@ -204,10 +204,14 @@ function* blocksOf(kind: number, runs: readonly OutcomeRun[]): Generator<BlockCo
   }
 }
 
-/** Gives an empty directory the journal's outcomes, but not what it says about slots. */
+/** Gives an empty directory the journal's outcomes and its outbox, but not what it says about slots. */
 export async function copyOutcomes(from: MachineFiles, to: MachineFiles): Promise<void> {
-  const { agreed, votes } = await new ApplyJournal(from).recover();
-  const copy = new ApplyJournal(to);
+  const { agreed, votes, outbox: recovered } = await new ApplyJournal(from).recover();
+  // Without a snapshot, a machine's own storage continues, and does not emit these events again.
+  const outbox = new Outbox();
+  outbox.reset(recovered.through ?? 0, recovered.pending);
+  outbox.isUsed = recovered.through !== null;
+  const copy = new ApplyJournal(to, outbox);
   copy.appendAgreed(agreed.runsIn(ALL));
   // Without a majority that could repair this state, its overruled votes would only stop the new cluster.
   copy.appendVotes(agreed.known.absentIn(ALL).flatMap((absent) => votes.runsIn(absent)));

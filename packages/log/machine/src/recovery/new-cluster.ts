@@ -13,6 +13,7 @@
 import { crc32 } from 'node:zlib';
 import {
   addConfiguration,
+  decodeBatch,
   encodeBatch,
   type InspectedLog,
   type LeaderBallot,
@@ -42,7 +43,7 @@ import { numberedFiles } from '../files/numbered-files.js';
 import { withFile, writeFile } from '../files/whole-files.js';
 import { readBlocks, readMetadata, withHead } from '../snapshots/snapshot-file.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../snapshots/snapshot-store.js';
-import { entryCodec } from '../wire.js';
+import { entryCodec, isEventsEntry } from '../wire.js';
 import { readBackup } from './backup-format.js';
 import { tailOf } from './log-tail.js';
 import { createNumberer } from '../state/offline-applier.js';
@@ -109,7 +110,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   const accepted = tail.accepted.slice(0, tail.decided);
   const undecided = tail.accepted
     .slice(tail.decided)
-    .flatMap(({ value }) => (value.type === 'batch' ? value : []));
+    .flatMap(({ value }) => (value.type === 'batch' ? withoutEvents(value.bytes) : []));
   const lastSlot = accepted.at(-1)?.slot ?? Math.max(inspected.chosenThrough, snapshotSlot);
   // That follows a crash between installing a snapshot and recording that in the log.
   const isLogBehind = head.slot > inspected.chosenThrough;
@@ -173,6 +174,16 @@ function atMinimumVersion(
   return {
     configurations: addConfiguration(configurations, lastSlot + 1, configuration),
     upgrade: [{ type: 'configuration', configuration }],
+  };
+}
+
+/** Commands that follow the jump get other indexes than their published events name. The new leader publishes those again. */
+function withoutEvents(bytes: Uint8Array): Value {
+  const batch = decodeBatch(bytes);
+  const commands = batch.commands.filter((entry) => !isEventsEntry(entry));
+  return {
+    type: 'batch',
+    bytes: commands.length === batch.commands.length ? bytes : encodeBatch({ ...batch, commands }),
   };
 }
 
