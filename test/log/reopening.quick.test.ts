@@ -1,6 +1,6 @@
 /** Machines that would get a command twice, and values that would arrive changed. */
 import { once } from 'node:events';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { runInNewContext } from 'node:vm';
@@ -93,6 +93,8 @@ test('a machine of another log is refused', async (t) => {
   await t.rejects(openLog({ data: dataOf(2), machine }), { code, message: /still open/ });
   await closeAll();
   await t.rejects(openLog({ data: dataOf(2), machine }), { code, message: /pass a new machine/ });
+  // With this file, a replay would begin by restoring the machine.
+  rmSync(path.join(dataOf(1), 'kvd-log/snapshots/initial-snapshot'));
   await t.rejects(replayLog({ data: dataOf(1), machine }), { code, message: /pass a new machine/ });
   t.equal(machine.state.total, 5);
 });

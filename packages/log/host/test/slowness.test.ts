@@ -101,8 +101,8 @@ test('the meter reports a stall and a write in flight', async (t) => {
   while (performance.now() < end);
   await toldOf(120);
   told.length = 0;
-  meter.onWriteStart();
+  meter.onWriteStart(performance.now());
   await toldOf(600);
-  meter.onWriteEnd();
+  meter.onWriteEnd(performance.now());
   t.ok(told.every(Number.isInteger), 'whole milliseconds, as reports carry them');
 });
