@@ -1,9 +1,10 @@
 /** Keys change, and cancellations are clean, only by what a step or the operator has said (docs/internals/WORKFLOWS.md, "Effects"). */
-import { type Job, op, PermanentError, type Queue, type StepOptions } from '@kvd/client';
+import { type Job, op, PermanentError, type Queue, type RetryOptions, type StepOptions } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { kvctlBin, runProgram } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';
 import {
+  DAY_MS,
   follower,
   kv,
   MODES,
@@ -438,6 +439,14 @@ t.test(
     const unfollowed = await storedEarlier(bank, bank.charge);
     await unfollowed.retry('a', { from: 'reserve' });
     await paidOnce(t, unfollowed, bank);
+    const paused = new Bank('charge');
+    const waiting = await storedEarlier(
+      paused,
+      inOrder(async (job) => paused.down.size > 0 || confirmed(job), paused.charge),
+    );
+    await waiting.retry('a', { from: 'reserve' });
+    await waitsFor(waiting, 'confirmed');
+    t.notOk(await isClean(waiting), 'its effect may stand');
     for (const shape of ['a step', 'a nested step', 'a step in another branch']) {
       const bank = new Bank('charge');
       const queue = await storedEarlier(bank, SHAPES[shape]?.(t, bank) as Task);
@@ -445,3 +454,148 @@ t.test(
     }
   },
 );
+
+t.test('a name that matches no call leads to no advice that could keep an undone step', async (t) => {
+  const bank = new Bank('charge');
+  const body = inOrder(step('reserve'), bank.charge);
+  const misspelled = await failed(t, bank, saga(body, step('release', 'reserv')));
+  await t.rejects(misspelled.retry('a', { force: true }), /--from STEP$/);
+
+  bank.down.add('charge');
+  const undo = inOrder(step('recall', 'ship'), bank.refund('charge'), step('release', 'reserve'));
+  const unreached = await failed(t, bank, saga(inOrder(body, step('ship')), undo));
+  await t.rejects(unreached.retry('a'), /--from reserve$/);
+});
+
+for (const attempts of [1, 2])
+  t.test(
+    `a refund that may have overtaken the first of ${attempts} attempts leaves the charge in doubt`,
+    async (t) => {
+      const hangOnce = ({ attempt }: { readonly attempt: number }): unknown =>
+        attempt > 1 || new Promise(() => undefined);
+      const charge: Task = (job) =>
+        job.step('charge', hangOnce, { timeoutMs: 20, attempts }).catch(() => undefined);
+      const run = async (end: Task): Promise<Queue> => {
+        const body = inOrder(charge, confirmed, end);
+        const queue = await start(t, saga(body, step('refund', 'charge')), {
+          alwaysReplay: true,
+          maxCachedJobs: 0,
+        });
+        await waitsFor(queue, 'confirmed');
+        return queue;
+      };
+      t.notOk(await isClean(await run(step('ship'))));
+      const queue = await run((job) => job.step('ship', () => raise(new PermanentError('no'))));
+      await queue.signal('a', 'confirmed');
+      await reaches(queue, 'failed');
+      await t.rejects(queue.retry('a', { force: true }), /--from charge$/);
+      await t.rejects(queue.retry('a', { from: 'charge', standing: ['ship'] }), /would repeat 'charge'/);
+    },
+  );
+
+for (const kind of ['child', 'transaction'])
+  t.test(
+    `a ${kind} that has succeeded, and that nothing has undone, is repeated only if it is undone`,
+    async (t) => {
+      const bank = new Bank('charge');
+      const invoices = serve(t, step('send'));
+      const invoice: Task = (job) =>
+        kind === 'child'
+          ? job.call('invoice', invoices, null)
+          : job.transact('invoice', op.put('invoice', ''));
+      const undo = inOrder(bank.refund('charge'), step('release', 'reserve'));
+      const queue = await failed(t, bank, saga(inOrder(step('reserve'), invoice, bank.charge), undo));
+      await t.rejects(queue.retry('a'), /effect of 'invoice' happens again/);
+      await t.rejects(queue.retry('a', { from: 'reserve' }), /--from reserve --undone invoice$/);
+      await t.rejects(queue.retry('a', { from: 'reserve', standing: ['invoice'] }), /cannot be 'standing'/);
+      await queue.retry('a', { from: 'reserve', undone: ['invoice'] });
+      await paidOnce(t, queue, bank);
+    },
+  );
+
+for (const when of ['during its compensation', 'and the error is caught', 'and the parent fails'])
+  t.test(`a cancellation is not clean if a child is deleted ${when}`, async (t) => {
+    const children = serve(
+      t,
+      saga(inOrder(step('charge'), confirmed), (job) => job.waitFor('refunded')),
+    );
+    const pay: Task = (job) => job.call('pay', children, null, { id: 'a' });
+    const queue = await start(
+      t,
+      when === 'and the error is caught' ? (job) => pay(job).catch(() => confirmed(job)) : pay,
+    );
+    await waitsFor(children, 'confirmed');
+    if (when === 'during its compensation') {
+      await queue.requestCancel('a');
+      await waitsFor(children, 'refunded');
+    }
+    await children.cancel('a', { force: true });
+    if (when === 'and the error is caught') await waitsFor(queue, 'confirmed');
+    else await reaches(queue, 'failed');
+    if (when !== 'during its compensation') await queue.requestCancel('a');
+    await reaches(queue, 'failed');
+    t.notOk((await queue.get('a'))?.canceled);
+    await t.rejects(queue.retry('a'), /'pay' failed, may have had an effect/);
+  });
+
+for (const [mode, options] of MODES)
+  t.test(`a child that its parent deletes unstarted has had no effect, ${mode}`, async (t) => {
+    const children = newQueue();
+    const queue = await start(t, (job) => job.call('pay', children, null, { id: 'a' }), options);
+    await waitsFor(queue, 'pay');
+    t.ok(await isClean(queue));
+    t.notOk(await children.get('a'));
+  });
+
+t.test(
+  'in a loop, the name of a call that a cancellation has rejected does not mean an earlier one',
+  async (t) => {
+    const bank = new Bank();
+    const queue = newQueue();
+    const month = saga(bank.charge, bank.refund('charge'));
+    const cancel: Task = (job) =>
+      job.nonCancelable(
+        inOrder(
+          (job) => job.step('cancel', () => queue.requestCancel('a')),
+          (job) => job.sleep('pause', 1),
+        ),
+      );
+    await start(t, inOrder(month, cancel, month), {}, queue);
+    await reaches(queue, 'failed');
+    await t.rejects(queue.retry('a'), /--from STEP --revoke kvd:cancel$/);
+  },
+);
+
+t.test('an interruptible step whose first attempt has failed leaves a cancellation clean', async (t) => {
+  const queue = await start(t, (job) =>
+    job.step('search', () => raise(new Error('503')), {
+      interruptible: true,
+      attempts: 2,
+      backoffMs: DAY_MS,
+    }),
+  );
+  await reaches(queue, 'suspended');
+  t.ok(await isClean(queue));
+});
+
+t.test('the key of a nested step follows from its own count, as it does in release 0.11.0', async (t) => {
+  const keys: string[] = [];
+  const card: Task = (job) =>
+    job.step('card', ({ idempotencyKey }) => keys.push(idempotencyKey) && raise(new PermanentError('504')));
+  const queue = await start(t, (job) => job.step('pay', () => card(job)));
+  const retry = async (options: RetryOptions): Promise<void> => {
+    await reaches(queue, 'failed');
+    await queue.retry('a', options);
+    await reaches(queue, 'failed');
+  };
+  await retry({ from: 'pay', undone: ['pay'] });
+  // That release ignores the count of the prefix.
+  for await (const { key, value } of kv.scan({ prefix: `kvd/queue/${queue.name}/step/` }))
+    await kv.put(key, Buffer.from(value).toString().replace('"pay > ":1', '"unused":1'));
+  await retry({});
+  await retry({ from: 'pay', undone: ['pay'] });
+  t.same(
+    keys.map((key) => keys.indexOf(key)),
+    [0, 1, 1, 3],
+  );
+});

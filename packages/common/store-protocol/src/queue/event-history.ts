@@ -11,6 +11,7 @@ import type { QueueKeys } from './queue-changes.js';
 import { callEventOf, callIdOf, ERRORS_SUFFIX, parseStep, type StepRecord } from './step-records.js';
 import {
   CANCEL_REQUEST,
+  UNSTARTED_RECORD_PREFIX,
   WAIT_OUTCOMES,
   type WaitOutcome,
   type WaitRecord,
@@ -30,6 +31,8 @@ export interface StoredWait extends Omit<WaitRecord, 'value'> {
   readonly revision: number;
   /** The `value` of the record, as JSON text. */
   readonly json: string | undefined;
+  /** Set by `readWaits()` if the job itself has deleted this child before it started. */
+  readonly wasUnstarted?: true;
 }
 
 export interface StoredHistory {
@@ -68,6 +71,11 @@ export function stepsInNotes(notes: string): StoredStep[] {
   return [...steps].map(([name, result]) => ({ name, result, key: null, revision: 0 }));
 }
 
+/** The value of the call record behind `wasUnstarted`. The time tells the call from its repetition after a retry. */
+export function unstartedRecordOf({ name, sinceMs = 0 }: StoredWait): string {
+  return JSON.stringify({ withdrawn: { sinceMs }, call: name });
+}
+
 /** `onWithdrawn` receives the name, the revision and the record of each wait that is left out. */
 export async function readWaits(
   read: HistoryReader,
@@ -77,12 +85,19 @@ export async function readWaits(
 ): Promise<StoredWait[]> {
   const prefix = keys.prefix + waitsPrefix(id);
   const waits: StoredWait[] = [];
+  const unstarted = new Set<string>();
   for await (const { key, value, modRevision } of read({ prefix })) {
-    const wait = parseStoredWait(key.slice(prefix.length), value, modRevision);
-    if (wait === null) onWithdrawn?.(key.slice(prefix.length), modRevision, value);
+    const name = key.slice(prefix.length);
+    const wait = parseStoredWait(name, value, modRevision);
+    if (name.startsWith(UNSTARTED_RECORD_PREFIX)) unstarted.add(value);
+    if (wait === null) onWithdrawn?.(name, modRevision, value);
     else waits.push(wait);
   }
-  return waits;
+  return waits.map((wait) =>
+    wait.outcome === 'canceled' && unstarted.has(unstartedRecordOf(wait))
+      ? { ...wait, wasUnstarted: true }
+      : wait,
+  );
 }
 
 export async function readHistory(

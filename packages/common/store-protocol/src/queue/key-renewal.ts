@@ -6,11 +6,11 @@
  * Why: under the old key, an effect that is gone would not happen again. Under a new one, an effect that stands would happen twice.
  * Persists: the counts and the standing calls, in a step named `kvd:repetitions`.
  */
-import { type Effects, standingIn, successesIn, withOuterSteps } from './effects.js';
+import { type Effects, repetitionsOf, standingIn, successesIn, withOuterSteps } from './effects.js';
 import type { StoredHistory } from './event-history.js';
 import {
-  callEventOf,
   callIdOf,
+  callsNamedBy,
   cutOffCallsIn,
   NESTED_STEP_SEPARATOR,
   PATCH_STEP_PREFIX,
@@ -51,10 +51,11 @@ export function keyRenewalOf(
   for (const id of unrecorded) if (!withOuterSteps(id).some((each) => kept.has(each))) repeated.add(id);
 
   const successes = new Set(successesIn(forgotten));
-  const compensations = forgotten.steps.flatMap((step) => callEventOf(step) ?? []);
-  const failedCompensations = compensations.filter(({ call, undoes }) => undoes?.length && failed.has(call));
+  const failedCompensations = forgotten.steps
+    .map((step) => ({ call: callIdOf(step), undoes: callsNamedBy(step) }))
+    .filter(({ call, undoes }) => undoes.length > 0 && failed.has(call));
   // What a failed compensation was to undo may or may not be gone.
-  const inDoubt = failed.union(new Set(failedCompensations.flatMap(({ undoes = [] }) => undoes)));
+  const inDoubt = failed.union(new Set(failedCompensations.flatMap(({ undoes }) => undoes)));
   const gone = undone.union(new Set(operator.undone)).difference(new Set(operator.standing));
   const statementOn = (id: string): string | undefined =>
     withOuterSteps(id).find((each) => gone.has(each) || operator.standing.includes(each));
@@ -72,15 +73,19 @@ export function keyRenewalOf(
     else if (unrecorded.includes(id)) standing.push(id);
   }
   // It will undo new effects, so it must not be taken for a duplicate.
-  for (const { call, undoes = [] } of failedCompensations)
+  for (const { call, undoes } of failedCompensations)
     if (undoes.every((id) => renewed.has(id))) renewed.add(call);
 
-  const counts = new Map([...repetitionsIn(history.steps)].filter(([, count]) => count > 0));
+  const former = new Map([...repetitionsIn(history.steps)].filter(([, count]) => count > 0));
+  const counts = new Map(former);
   // A step inside a failed one may have begun without leaving a record.
   const inside = [...renewed.intersection(failed)]
     .map((id) => id + NESTED_STEP_SEPARATOR)
     .filter((prefix) => !standing.some((id) => id.startsWith(prefix)));
-  for (const id of [...renewed, ...inside]) counts.set(id, (counts.get(id) ?? 0) + 1);
+  for (const [id, count] of former)
+    if (inside.some((prefix) => id.startsWith(prefix))) counts.set(id, count + 1);
+  for (const prefix of inside) counts.set(prefix, (former.get(prefix) ?? 0) + 1);
+  for (const id of renewed) counts.set(id, repetitionsOf(former, id) + 1);
   return {
     repeated,
     renewed,

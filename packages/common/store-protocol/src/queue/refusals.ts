@@ -1,6 +1,6 @@
 /** Words the refusals of a retry, and finds the commands that the operator can type instead (rule R3). No I/O. */
 import { KvdError } from '@kvd/protocol';
-import { withOuterSteps } from './effects.js';
+import { successesIn, undoneIn, unrepeatableCallsIn, withOuterSteps } from './effects.js';
 import {
   isStepResult,
   type ListedEvent,
@@ -11,7 +11,7 @@ import {
 import type { Statements } from './key-renewal.js';
 import type { JobName } from './relatives.js';
 import { cancelRequestIn, isRequestUnanswered, pendingRetryOf } from './reopen.js';
-import { callEventOf } from './step-records.js';
+import { callEventOf, callIdOf, callsNamedBy } from './step-records.js';
 import { CANCEL_REQUEST } from './waits.js';
 
 const NAMES_SHOWN_MAX = 5;
@@ -45,8 +45,9 @@ export class Timeline {
     this.events = listEvents(history);
     this.positions = new Map(this.events.map(({ name }, index) => [name, index]));
     this.groups = this.events.flatMap(({ entry: { step } }, index) => {
-      const undoes = (step && callEventOf(step)?.undoes) ?? [];
-      return undoes.length === 0 ? [] : [[index, ...undoes.map((id) => this.positionOf(id))]];
+      const named = step === undefined ? [] : callsNamedBy(step);
+      const mayHaveUndone = named.length > 0 || (step && callEventOf(step)?.hasUnknownName);
+      return mayHaveUndone ? [[index, ...named.map((id) => this.positionOf(id))]] : [];
     });
   }
 
@@ -81,11 +82,21 @@ export class Timeline {
   get declaresAll(): boolean {
     const declares = (name: string): boolean => {
       const step = this.events[this.positionOf(name)]?.entry.step;
-      return step !== undefined && callEventOf(step)?.undoes !== undefined;
+      const { undoes, hasUnknownName } = (step && callEventOf(step)) ?? {};
+      return undoes !== undefined && (!hasUnknownName || isEverySuccessUndone(this.history));
     };
     const compensations = possibleCompensationsOf(this.history);
     return compensations === undefined || (compensations.length > 0 && compensations.every(declares));
   }
+}
+
+/** A name in `undoes` that matches no call is misspelled, or the handler has not reached that call. If this is true, it does not matter which. */
+function isEverySuccessUndone(history: StoredHistory): boolean {
+  const compensations = history.steps.filter((step) => callEventOf(step)?.undoes).map(callIdOf);
+  const known = undoneIn(history).union(new Set(compensations));
+  return successesIn(history).every(
+    (id) => id.startsWith('kvd:') || withOuterSteps(id).some((each) => known.has(each)),
+  );
 }
 
 /** For a job that has compensated, was canceled, or has thrown an error of its own. `wanted` is the earliest step that the operator has named. */
@@ -118,7 +129,8 @@ export function mustGoBack(job: JobName, history: StoredHistory, wanted?: string
       (revokes ? `, and set 'revoke' to '${CANCEL_REQUEST}'` : '') +
       (mayForce
         ? `, or with 'force' if ${isOwnError ? 'the handler has been corrected' : 'nothing was undone'}`
-        : ''),
+        : '') +
+      unrepeatableNote(timeline, history, knownStart),
     choices: [
       { from, revokes, isForced, standing: standingFrom(timeline, history, knownStart) },
       ...(mayForce ? [{ isForced: true }] : []),
@@ -130,13 +142,29 @@ export function mustGoBack(job: JobName, history: StoredHistory, wanted?: string
 /** The steps from this one on that have succeeded, and that nothing has undone. Under new keys, their effects would happen twice. */
 function standingFrom(timeline: Timeline, history: StoredHistory, from: string | undefined): string[] {
   if (!timeline.declaresAll || (from === CANCEL_REQUEST && isRequestUnanswered(history))) return [];
-  const named = new Set(history.steps.flatMap((step) => callEventOf(step)?.undoes ?? []));
+  const named = new Set(history.steps.flatMap(callsNamedBy));
   return timeline.events.slice(timeline.positionOf(from ?? '')).flatMap(({ name, entry: { step } }) => {
     const event = step && isStepResult(step) ? callEventOf(step) : undefined;
     return event?.type === 'step' && !event.undoes && !named.has(name) && !name.startsWith('kvd:')
       ? name
       : [];
   });
+}
+
+/** Names the children and transactions from this call on that have succeeded, and that nothing has undone. */
+function unrepeatableNote(timeline: Timeline, history: StoredHistory, from: string | undefined): string {
+  if (from === undefined || (from === CANCEL_REQUEST && isRequestUnanswered(history))) return '';
+  const undone = undoneIn(history);
+  const calls = unrepeatableCallsIn(history).filter(
+    (id) => !undone.has(id) && timeline.positionOf(id) >= timeline.positionOf(from),
+  );
+  return undoFirst(calls);
+}
+
+function undoFirst(calls: readonly string[]): string {
+  return calls.length === 0
+    ? ''
+    : `. With 'from', any effect of ${listOf(calls)} happens again, so undo that first`;
 }
 
 /** Undefined if the job has undone nothing. The list is empty if it may have, but its record names no call. */
@@ -146,14 +174,14 @@ export function possibleCompensationsOf(history: StoredHistory): readonly string
   if (isRequestUnanswered(history)) return undefined;
   const sequence = cancelRequestIn(history)?.sequence ?? Infinity;
   const events = history.steps.flatMap((step) => callEventOf(step) ?? []);
-  const named = new Set(events.flatMap(({ undoes = [] }) => undoes));
+  const named = new Set(history.steps.flatMap(callsNamedBy));
   const later = events.filter(
     ({ call, after }) => after >= sequence && !call.startsWith('kvd:') && !named.has(call),
   );
   return later.length === 0 ? undefined : [...new Set(later.map(({ call }) => call))];
 }
 
-/** Rule J21. The children in `gone` cannot keep their keys. */
+/** Rule J21. The calls in `gone` cannot be `standing`. */
 export function needsStatements(
   job: JobName,
   retry: Choice & Statements,
@@ -167,7 +195,8 @@ export function needsStatements(
     problem: `would repeat ${listOf(calls)}, whose effect may or may not stand, because no step with 'undoes' has undone it`,
     remedy:
       "with each of those in 'undone' if its effect is gone, so that it gets a new idempotency key, " +
-      "or in 'standing' if its effect stands or never happened, so that it keeps its key",
+      "or in 'standing' if its effect stands or never happened, so that it keeps its key" +
+      undoFirst(replaced),
     choices: [
       { ...retry, undone: [...retry.undone, ...calls] },
       ...(others.length === 0
@@ -179,11 +208,12 @@ export function needsStatements(
 }
 
 export function childIsGone(job: JobName, history: StoredHistory, { name }: StoredWait): Obstacle {
-  const standing = standingFrom(new Timeline(history), history, name);
+  const timeline = new Timeline(history);
+  const standing = standingFrom(timeline, history, name);
   return {
     job,
     problem: `has called a child in '${name}' that no longer exists, and a new one would repeat its effects`,
-    remedy: `with 'from' set to '${name}', and that in 'undone' if those effects are gone`,
+    remedy: `with 'from' set to '${name}', and that in 'undone' if those effects are gone${unrepeatableNote(timeline, history, name)}`,
     choices: [{ from: name, undone: [name], standing }],
     isDeliberate: true,
   };

@@ -9,7 +9,15 @@ import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { jsonMembers } from '../json/json-scan.js';
 import { op, type TxnOperation } from '../operations/operations.js';
-import { callsInDoubt, type Effects, readEffects, successesIn, withOuterSteps } from './effects.js';
+import {
+  callsInDoubt,
+  type Effects,
+  isDeletedChild,
+  readEffects,
+  successesIn,
+  unrepeatableCallsIn,
+  withOuterSteps,
+} from './effects.js';
 import {
   hasCancelRequest,
   type HistoryReader,
@@ -49,7 +57,7 @@ import {
   storeRetry,
   trailingFailuresOf,
 } from './reopen.js';
-import { callIdOf, type ReopenedCalls, type RetryEvent } from './step-records.js';
+import { callEventOf, callIdOf, type ReopenedCalls, type RetryEvent } from './step-records.js';
 import { CANCEL_REQUEST, waitKey } from './waits.js';
 
 /** How `prepareRetry()` reaches a queue. */
@@ -215,9 +223,12 @@ async function goBack(failed: FailedJob, mode: RetryFrom): Promise<TxnOperation[
   const forgotten = outcomesFrom(job, history, mode.from, isParent);
   const revokes = forgotten.waits.some(({ name }) => name === CANCEL_REQUEST);
   checkStart(job, history, mode, revokes);
-  const deleted = history.waits.filter((wait) => isDeletedChild(history, wait)).map(({ name }) => name);
-  const inDoubt = new Set([...effects.failed, ...deleted]).difference(unfollowedIn(history));
-  const renewal = keyRenewalOf(history, forgotten, { ...effects, failed: inDoubt }, mode);
+  // A handler that says what it undoes has left the rest standing.
+  const declares = forgotten.steps.some((step) => callEventOf(step)?.undoes);
+  const inDoubt = effects.failed.union(new Set(declares ? unrepeatableCallsIn(forgotten) : []));
+  const unfollowed = unfollowedIn(history).intersection(effects.failed).difference(effects.undone);
+  const standing = [...mode.standing, ...unfollowed.difference(new Set(mode.undone))];
+  const renewal = keyRenewalOf(history, forgotten, { ...effects, failed: inDoubt }, { ...mode, standing });
   const { kept, deletions } = checkStatements(failed, mode, effects, renewal);
   const staysCanceled = cancelRequestIn(history) !== undefined && !revokes;
   const obstacle = staysCanceled
@@ -323,11 +334,14 @@ function checkStatements(
     );
   const calls = history.waits.filter((wait) => typeOfWait(wait) === 'child').map(({ name }) => name);
   const steps = new Set(history.steps.map(callIdOf));
-  const gone = calls.filter((name) => children.get(name)?.isGone !== false && !steps.has(name));
+  const gone = [
+    ...calls.filter((name) => children.get(name)?.isGone !== false && !steps.has(name)),
+    ...unrepeatableCallsIn({ ...history, waits: [] }),
+  ];
   const lost = mode.standing.find((name) => gone.includes(name));
   if (lost !== undefined)
     throw refusal(
-      `the child of '${lost}' is done or gone, so a new one would get new keys, and it cannot be 'standing'. Nothing was done`,
+      `'${lost}' is a transaction that has committed, or a child that is done or gone. Its effect would happen again, so it cannot be 'standing'. Nothing was done`,
     );
   if (unanswered.length > 0) throw refusalFor(job, needsStatements(job, mode, unanswered, gone));
   const existing = [...children.values()].filter(({ wait, isGone }) => repeated.has(wait.name) && !isGone);
@@ -380,19 +394,14 @@ async function obstacleAmong(
   calls: ReopenedCalls,
 ): Promise<Obstacle | undefined> {
   const waits = waitsAmong(history, calls);
-  const deleted = waits.find((wait) => isDeletedChild(history, wait));
+  // Workers up to 0.11.0 record no unstarted children, but say if somebody else has deleted one. The wait for an erased child does not name it.
+  const { hasUndoes, hasCanceledChild } = pendingRetryOf(history) ?? {};
+  const deleted = waits.find(
+    (wait) => isDeletedChild(wait) && (wait.child === undefined || hasUndoes || hasCanceledChild),
+  );
   return deleted === undefined
     ? obstacleInChildren(relatives, job, history, waits)
     : childIsGone(job, history, deleted);
-}
-
-/** The job itself deletes a canceled child that has not started. The wait for an erased child does not name it. */
-function isDeletedChild(history: StoredHistory, wait: StoredWait): boolean {
-  return (
-    typeOfWait(wait) === 'child' &&
-    wait.outcome === 'canceled' &&
-    (wait.child === undefined || pendingRetryOf(history)?.hasCanceledChild === true)
-  );
 }
 
 /** The first child or descendant that would fail again if these calls were repeated. */

@@ -24,11 +24,15 @@ export interface CallEvent {
   readonly lost?: true | undefined;
   /** Set if the job has only ever had structured handlers (rule H17). Releases up to 0.9.0 do not store it. */
   readonly structured?: true | undefined;
-  /** The ids of the calls that the step's option `undoes` names. If it has succeeded, their effects are gone. */
+  /** The ids of the calls that the step's option `undoes` names, and that had ended. If it has succeeded, their effects are gone. */
   readonly undoes?: readonly string[] | undefined;
+  /** The ids of those that it names, but that may have been running. Their effects may or may not be gone. */
+  readonly mayUndo?: readonly string[] | undefined;
+  /** Set if one of the names matches no call, or several. The step may then have undone any earlier call. */
+  readonly hasUnknownName?: true | undefined;
   /** Set on the error of a step that a cancellation has kept from beginning, or that is `interruptible` and was canceled. */
   readonly hadNoEffect?: true | undefined;
-  /** Set on an error if the function was still running, as after a timeout. */
+  /** Set if the function of this attempt or of an earlier one may still have been running, as after a timeout. */
   readonly isRunning?: true | undefined;
 }
 
@@ -84,7 +88,7 @@ export const NO_CALLS: ReopenedCalls = { steps: [], waits: [] };
 export const RETRY_STEP = 'kvd:retry';
 /** The names of the steps that `job.patched()` stores begin with this text. */
 export const PATCH_STEP_PREFIX = 'kvd:patch:';
-/** The result of this record counts how often a retry has given each call a new key. The count of `ID > ` applies to all steps inside `ID`. */
+/** The result of this record counts how often a retry has given each call a new key. The count of `ID > ` applies to the steps inside `ID` that have none. */
 export const REPETITIONS_STEP = 'kvd:repetitions';
 /** What remains of the record of a retry when it has been carried out. */
 export const APPLIED_RETRY: RetryEvent = {
@@ -133,6 +137,7 @@ function validEvent(json: unknown): CallEvent | RetryEvent | undefined {
     compensations = NO_CALLS,
     standing = [],
     undoes = [],
+    mayUndo = [],
     laterPatches = [],
   } = (json ?? {}) as Record<string, unknown>;
   const isValid =
@@ -142,7 +147,7 @@ function validEvent(json: unknown): CallEvent | RetryEvent | undefined {
       : (type === 'step' || type === 'transaction') &&
         typeof call === 'string' &&
         typeof backoff === 'string' &&
-        areNames(undoes) &&
+        [undoes, mayUndo].every(areNames) &&
         [after, attempt].every((each) => Number.isSafeInteger(each));
   return isValid ? (json as CallEvent | RetryEvent) : undefined;
 }
@@ -161,12 +166,18 @@ export function callEventOf({ event }: StepRecord): CallEvent | undefined {
   return event?.type === 'retry' ? undefined : event;
 }
 
+/** The ids of the calls that the step's option `undoes` names, whether or not they had ended. */
+export function callsNamedBy(step: StepRecord): string[] {
+  const { undoes = [], mayUndo = [] } = callEventOf(step) ?? {};
+  return [...undoes, ...mayUndo];
+}
+
 /** The id of the call that has stored this step. */
 export function callIdOf(step: StepRecord): string {
   return callEventOf(step)?.call ?? step.name.replace(/#errors$/, '');
 }
 
-/** The record of the `standing` calls, and of the counts in `repetitions`. The workers of every release derive their keys from those. */
+/** The record of the `standing` calls, and of the counts in `repetitions`. Workers up to 0.11.0 use only a call's own count. */
 export function repetitionsRecord(
   standing: Iterable<string>,
   repetitions: Iterable<readonly [string, number]> = [],

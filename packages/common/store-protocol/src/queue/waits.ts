@@ -95,6 +95,8 @@ export const POSTPONEMENT_RECORD = `${CALL_RECORD_PREFIX}postponed`;
 export const GENERATION_RECORD = `${CALL_RECORD_PREFIX}generation`;
 /** The empty call record that exists while a compensation of the job is under way, or has failed (rule J22). */
 export const COMPENSATION_RECORD = `${CALL_RECORD_PREFIX}compensation-due`;
+/** The call records that each name a call whose child the job itself has deleted before it started (rule H11). */
+export const UNSTARTED_RECORD_PREFIX = `${CALL_RECORD_PREFIX}unstarted/`;
 /** This many call records do not count as waits. That is enough for three times the steps and waits that a job can have. */
 export const CALL_RECORDS_MAX = 1_000;
 

@@ -85,6 +85,7 @@ export interface RetryOptions extends MutationOptions {
    * only what has failed runs again.
    *
    * - A step that had succeeded runs again with a new `idempotencyKey`. A transaction commits again, and a child that was done is added again.
+   *   If the retry goes back across a step with `undoes`, those two must have been undone by such a step, or be in `undone`.
    * - A step or a child that had failed gets new keys if a step with `undoes` has undone it. Any other must be in `undone` or `standing`.
    * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
    * - A canceled job stays canceled, unless the outcome is `kvd:cancel`. An earlier outcome is refused without `revoke`.

@@ -1,6 +1,7 @@
 /** Passes the cancellation of a job or a branch on to its children (rule H11). */
 import {
   CANCEL_REQUEST,
+  JOB_WAITS_MAX,
   op,
   QueueKeys,
   queuePrefix,
@@ -8,11 +9,16 @@ import {
   readWaits,
   signalsPrefix,
   type Compare,
+  type TxnOperation,
+  UNSTARTED_RECORD_PREFIX,
+  unstartedRecordOf,
+  waitKey,
 } from '@kvd/store-protocol';
 import { compare } from '../../txn.js';
 import type { Dispatch, WorkerContext } from '../dispatch.js';
 import { LINEARIZABLE, retryTransient } from '../retry.js';
 import { historyReader } from '../history-reader.js';
+import { hashOf } from './call-ids.js';
 
 const BATCH_REQUESTS_MAX = 64;
 /** A job that has one of these keys has been dispatched. */
@@ -24,6 +30,8 @@ interface LinkedChild {
   /** That of the parent's wait. */
   readonly revision: number;
   readonly isLinked: Compare;
+  /** Rule J21: records in the parent that the child has had no effect. Its wait looks like that of any deleted child. */
+  readonly markUnstarted: readonly TxnOperation[];
 }
 
 /**
@@ -40,7 +48,8 @@ export async function cancelChildren(
     () => readWaits(historyReader(kv, LINEARIZABLE), keys, id),
     session.signal,
   );
-  const requests = waits.flatMap(({ name, child, reopened, revision }) => {
+  const requests = waits.flatMap((wait) => {
+    const { name, child, reopened, revision } = wait;
     if (child === undefined || !names.has(name)) return [];
     // Rule J5: any client that may write this queue can name any job as a child, so the child has to confirm the link.
     const keyOf = (kind: string): string => `${queuePrefix(child.queue)}${kind}/${child.id}`;
@@ -49,7 +58,11 @@ export async function cancelChildren(
     const operation = { ...op.requestCancel(child.queue, child.id, { required: false }), isFinal: true };
     // An operator may have retried the child since it has failed. That counts only if the parent has not reopened its call.
     const hasFailed = [hasLink('failed'), ...(reopened ? [] : [compare.exists(keyOf('failed'))])];
-    return { ...child, revision, isLinked: hasLink(), hasFailed, operation };
+    const recordKey = keys.prefix + waitKey(id, UNSTARTED_RECORD_PREFIX + hashOf(name));
+    // Beyond CALL_RECORDS_MAX, these records count as waits, and must leave room for those of the compensations.
+    const markUnstarted =
+      waits.length > JOB_WAITS_MAX / 2 ? [] : [op.put(recordKey, unstartedRecordOf(wait))];
+    return { ...child, revision, isLinked: hasLink(), hasFailed, operation, markUnstarted };
   });
   const commit = async (
     batch: typeof requests,
@@ -83,7 +96,7 @@ export async function cancelChildren(
  */
 async function deleteOrWake(
   { kv }: WorkerContext,
-  { queue, id, revision, isLinked }: LinkedChild,
+  { queue, id, revision, isLinked, markUnstarted }: LinkedChild,
 ): Promise<void> {
   const keys = new QueueKeys(queue);
   const triesKey = keys.keyOf('tries', id);
@@ -108,7 +121,7 @@ async function deleteOrWake(
     const deletion = await kv
       .txn()
       .if(...isUnstarted)
-      .then(op.cancel(queue, id))
+      .then(op.cancel(queue, id), ...markUnstarted)
       .commit();
     if (deletion.succeeded) return;
   }

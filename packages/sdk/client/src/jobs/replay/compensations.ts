@@ -1,15 +1,15 @@
 /**
  * When the compensations of a handler begin, what they say they undo, and which are unfinished (docs/internals/WORKFLOWS.md, "Effects").
  *
- * Rule J21: a step with `undoes` begins when the calls that it names have ended. Its event names them, except a failed step whose function
- *   may still be running.
+ * Rule J21: a step with `undoes` begins when the calls that it names have ended. Its event says that they are undone, except a
+ *   step whose function may still be running.
  * Why: the compensation could otherwise overtake the effect, which would then stand although the history says that it is gone.
  */
 import { callEventOf, standingIn, type StoredHistory, undoneIn, withOuterSteps } from '@kvd/store-protocol';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import { type Call, FINISH_STEP, type JobScope, quoted } from './call.js';
 import type { CallLog } from './call-log.js';
-import type { StepCall } from './step-call.js';
+import type { Statement, StepCall } from './step-call.js';
 
 /** How long a compensation waits for the function of a step that has timed out, which may never end. */
 const OVERDUE_STEP_WAIT_MS = 10_000;
@@ -26,6 +26,8 @@ export class Compensations {
   standing = new Set<string>();
   /** The calls that earlier runs have undone. */
   undone: ReadonlySet<string> = new Set();
+  /** The calls that a cancellation has rejected at once. The call log omits them, but a name in `undoes` may mean one. */
+  readonly held = new Set<Call>();
   /** The functions that may outlast their step, each with the id of that. */
   private readonly running = new Map<Promise<unknown>, string>();
   /** The steps whose function an earlier run has left running. This one cannot tell when that ends. */
@@ -40,26 +42,29 @@ export class Compensations {
     this.undone = undoneIn(history);
     for (const event of history.steps.map(callEventOf))
       if (event?.isRunning) this.leftRunning.add(event.call);
+      else if (event !== undefined) this.leftRunning.delete(event.call);
   }
 
-  /** Finds the calls that a step names. If a name is ambiguous, the step says nothing. */
+  /** Finds the calls that a step names. A name that is ambiguous means none. */
   resolve(step: StepCall): void {
     if (step.undoes === undefined) return;
     const { calls } = this.context.calls;
-    const earlier = calls.slice(0, calls.lastIndexOf(step)).filter(({ isEffect }) => isEffect);
+    const held = this.held.values().filter(({ begunAt }) => begunAt <= step.begunAt);
+    const earlier = [...calls.slice(0, calls.lastIndexOf(step)), ...held].filter(({ isEffect }) => isEffect);
     const targets = new Map<string, Call>();
     for (const name of step.undoes) {
       const outer = withOuterSteps(name).find((each) => earlier.some(({ id }) => id === each)) ?? name;
       const named = nearestCalls(outer, step.scope, earlier);
       const [call, other] = named.length > 1 ? named.filter(({ undoneBy }) => undoneBy.length === 0) : named;
       if (other !== undefined)
-        return this.context.warnOnce(
+        this.context.warnOnce(
           'undoes',
           `several calls are named ${quoted(name)}, so kvd cannot tell which one ${quoted(step.name)} undoes`,
           'give each a name of its own, such as one with the id of its item',
         );
-      if (call !== undefined)
-        targets.set((call.type === 'child' ? call.storedId : call.id) + name.slice(outer.length), call);
+      if (call === undefined || other !== undefined) step.hasUnknownName = true;
+      else if (this.held.has(call)) call.undoneBy.push(step);
+      else targets.set((call.type === 'child' ? call.storedId : call.id) + name.slice(outer.length), call);
     }
     step.targets = targets;
     for (const call of targets.values()) call.undoneBy.push(step);
@@ -94,14 +99,19 @@ export class Compensations {
   }
 
   /** The functions of this step, and of those inside it, that have not ended. */
-  functionsOf(id: string): Promise<unknown>[] {
+  private functionsOf(id: string): Promise<unknown>[] {
     return [...this.running].flatMap(([running, each]) =>
       withOuterSteps(each).includes(id) ? [running] : [],
     );
   }
 
-  /** Must be awaited before each attempt of a step with `undoes`. Returns the ids for its event. */
-  async statementOf({ targets }: StepCall): Promise<string[] | undefined> {
+  /** True if the function of any attempt of this step may not have ended. */
+  mayBeRunning(id: string): boolean {
+    return this.leftRunning.has(id) || this.functionsOf(id).length > 0;
+  }
+
+  /** Must be awaited before each attempt of a step with `undoes`. */
+  async statementOf({ targets, hasUnknownName }: StepCall): Promise<Statement | undefined> {
     if (targets === undefined) return undefined;
     const functions = [...targets.values()].flatMap(({ id }) => this.functionsOf(id));
     if (functions.length > 0)
@@ -109,10 +119,12 @@ export class Compensations {
         const timer = setTimeout(resolve, OVERDUE_STEP_WAIT_MS).unref();
         void Promise.allSettled(functions).then(() => resolve(clearTimeout(timer)));
       });
-    const hasEnded = ({ id, isSettled, failure }: Call): boolean =>
-      isSettled &&
-      (failure === undefined || (!this.leftRunning.has(id) && this.functionsOf(id).length === 0));
-    return [...targets].flatMap(([id, call]) => (hasEnded(call) ? id : []));
+    const ids = [...targets].map(([id, call]) => ({
+      id,
+      hasEnded: call.isSettled && !this.mayBeRunning(call.id),
+    }));
+    const { undoes = [], mayUndo } = Object.groupBy(ids, ({ hasEnded }) => (hasEnded ? 'undoes' : 'mayUndo'));
+    return { undoes: undoes.map(({ id }) => id), mayUndo: mayUndo?.map(({ id }) => id), hasUnknownName };
   }
 }
 

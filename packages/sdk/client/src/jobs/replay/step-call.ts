@@ -1,12 +1,15 @@
 /** A call of `job.step()` or `job.transact()` that a handler has made outside of any step. */
 import { AsyncResource } from 'node:async_hooks';
-import type { KvdError, TxnOperation } from '@kvd/store-protocol';
+import type { CallEvent, KvdError, TxnOperation } from '@kvd/store-protocol';
 import { Call, type CallIdentity, type Failure } from './call.js';
 import type { StepAttempt, StepOptions, StepTask } from './step-options.js';
 
 export type StepRequest =
   | { readonly type: 'step'; readonly task: StepTask; readonly options: StepOptions }
   | { readonly type: 'transaction'; readonly operations: readonly TxnOperation[] };
+
+/** What the event of a step with `undoes` says about other calls. */
+export type Statement = Pick<CallEvent, 'undoes' | 'mayUndo' | 'hasUnknownName'>;
 
 export class StepCall extends Call {
   readonly type: StepRequest['type'];
@@ -31,10 +34,12 @@ export class StepCall extends Call {
   isLate = false;
   /** True once this run has begun an attempt. */
   hasBegun = false;
-  /** The calls that its `undoes` names, by their ids. Undefined if it has no such option, or a name is ambiguous. */
+  /** The calls that its `undoes` names, by their ids. Undefined if it has no such option. */
   targets: ReadonlyMap<string, Call> | undefined;
-  /** The ids among those that had ended when its latest attempt began. */
-  statement: readonly string[] | undefined;
+  /** Set if one of those names matches no call, or several. */
+  hasUnknownName: true | undefined;
+  /** As of the beginning of its latest attempt. */
+  statement: Statement | undefined;
 
   constructor(
     identity: CallIdentity,

@@ -32,7 +32,8 @@ export interface StepOptions {
   /**
    * The name of the step or child whose effect is gone once this step has succeeded, or a list of such names. This step begins when those
    * have ended. A retry with `from` then gives them new idempotency keys, and their failure does not keep a cancellation from being clean.
-   * A name is looked up in this branch, and then in the enclosing ones. If several calls have it there, the step says nothing, and the worker warns.
+   * A name is looked up in this branch, and then in the enclosing ones. If several calls have it there, it means none, and the worker warns. In a
+   * loop, put the item into the names: if the handler has not reached the call of this round, a shared name means that of an earlier one.
    * A step inside another cannot have this option. Default: none.
    */
   readonly undoes?: string | readonly string[] | undefined;

@@ -12,13 +12,13 @@ import {
   KvdError,
   NESTED_STEP_SEPARATOR,
   REPETITIONS_STEP,
+  repetitionsOf,
   repetitionsRecord,
   type StepRecord,
   type StoredStep,
   type TxnOperation,
   withCause,
   withJobIdentities,
-  withOuterSteps,
   writeJson,
 } from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
@@ -349,9 +349,7 @@ export class Steps {
   }
 
   private idempotencyKeyOf(id: string): string {
-    const [, ...outers] = withOuterSteps(id);
-    const entries = [id, ...outers.map((outer) => outer + NESTED_STEP_SEPARATOR)];
-    const repetitions = entries.reduce((sum, entry) => sum + (this.repetitions.get(entry) ?? 0), 0);
+    const repetitions = repetitionsOf(this.repetitions, id);
     return idempotencyKeyOf(this.context.target, this.context.record, id, repetitions);
   }
 
@@ -369,7 +367,7 @@ export class Steps {
   }
 
   private eventOf({ type, id, attempt, statement }: StepCall): CallEvent {
-    const { store, origin } = this.context;
+    const { store, origin, compensations } = this.context;
     const structured = origin.mayBeUnstructured ? undefined : true;
     return {
       type,
@@ -377,12 +375,13 @@ export class Steps {
       after: store.seenSequence,
       attempt: attempt > 1 ? attempt : undefined,
       structured,
-      undoes: statement,
+      isRunning: (attempt > 1 && compensations.mayBeRunning(id)) || undefined,
+      ...statement,
     };
   }
 
   private failureEventOf(call: StepCall, error: unknown): CallEvent {
-    const isRunning = this.context.compensations.functionsOf(call.id).length > 0 || undefined;
+    const isRunning = this.context.compensations.mayBeRunning(call.id) || undefined;
     return { ...this.eventOf(call), error, isRunning, hadNoEffect: call.hadNoEffect || undefined };
   }
 

@@ -71,7 +71,8 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     if (!this.enter(scope, call)) return false;
     const numberInScope = scope.nextNumber(`${kindOf(call)} ${call.name}`);
     const isHeld = this.cancellations.holds(call);
-    if (!isHeld && call.isCompensation && call.name !== FINISH_STEP)
+    if (isHeld) this.context.compensations.held.add(call);
+    else if (call.isCompensation && call.name !== FINISH_STEP)
       this.context.compensations.unfinished.add(call);
     if (call instanceof StepCall) call.isLate = isProtectedStep(call) && scope.hasPendingEffect;
     if (isHeld && scope === this.root) this.context.origin.onCanceled(call, true);
