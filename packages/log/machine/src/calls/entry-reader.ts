@@ -38,6 +38,7 @@ export interface Reading {
 
 export class EntryReader {
   private waiters: Waiter[] = [];
+  private ticks = 0;
   /** Replaced when the state diverges, which ends the readers that have begun before. */
   private epoch: { failure: KvdError | null } = { failure: null };
 
@@ -164,6 +165,7 @@ export class EntryReader {
   }
 
   tick(nowMs: number): void {
+    this.ticks += 1;
     for (const { call } of this.waiters) call.check(nowMs, 'KVD_TIMEOUT', 'a command');
   }
 
@@ -276,7 +278,9 @@ export class EntryReader {
     if (first === undefined || first.firstIndex > index) {
       const isPending = (): boolean =>
         this.indexRepairer.isPendingBefore(first?.slot ?? Number.POSITIVE_INFINITY);
-      if (isPending()) return retryAfter(() => !isPending() || generation !== commands.generation);
+      // The index also changes outside the main loop, as when a snapshot writes a file, so the reader looks again on each tick.
+      const { ticks } = this;
+      if (isPending()) return retryAfter(() => this.ticks > ticks);
       throw await this.holeAt(
         index,
         "a peer's snapshot has skipped it at this replica, or its index is lost",

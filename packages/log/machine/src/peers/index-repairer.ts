@@ -171,7 +171,11 @@ export class IndexRepairer {
         if (!this.isClosed)
           this.state.ports.trace.event('warn', 'log-repair-failed', { reason: messageOf(error) });
       })
-      .finally(() => (this.isWorking = false));
+      .finally(() => {
+        this.isWorking = false;
+        // A reader may wait for these records.
+        this.log.loop.drainAtEndOfTurn();
+      });
   }
 
   private async store(part: IndexPart, how: string): Promise<void> {
