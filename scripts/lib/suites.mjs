@@ -7,9 +7,10 @@ import { packageFolders } from './workspace.mjs';
 /** The end of a file name that states its tier. */
 const TIER_SUFFIX = /\.(quick|ci|nightly)\.test\.ts$/;
 
-/** Tests that inject faults and assert on how long recovery takes. They run one at a time. */
+/** Tests that assert on how long a recovery takes, or on counts that grow with time. They run one at a time. */
 const TIMED = [
   'test/drills',
+  'test/log/work.test.ts',
   'test/replication/failover.test.ts',
   'test/replication/leader-health.nightly.test.ts',
 ];
