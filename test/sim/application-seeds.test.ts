@@ -434,9 +434,10 @@ finds(
   { first: 15, step: 40 },
 );
 
+// A state that is rebuilt from the log after the power failure repeats its wrong outcome, and then the replica cannot start.
 finds(
   'a power failure ends the repair of an overruled state',
-  /goes on after a wrong outcome/,
+  /goes on after a wrong outcome|^recovery: .* is not up/,
   inReplica((replica) =>
     alterTrustEvents(replica, (event) =>
       event.type === 'service-overruled' ? { type: 'overruled', isAboutContents: false } : event,
