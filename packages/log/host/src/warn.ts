@@ -1,7 +1,7 @@
 import type { LogEvent, Trace } from '@kvd/log-core';
 
 export interface HostTrace extends Trace {
-  /** Shows a warning to users who do not read the JSON log. The daemon has it, but a library prints nothing. */
+  /** Shows a warning to users who do not read the JSON log. */
   printWarning?(text: string): void;
 }
 

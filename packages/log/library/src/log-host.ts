@@ -156,7 +156,12 @@ export class LogHost<Command, Result> {
     if (this.address === null) return;
     await this.#port.listen(options.listen ?? parseAddress(this.address), { signal: asker.signal, onWait });
     this.#throwIfInterrupted();
-    asker.certificates?.startWatching(options.id, this.address, trace, (pems) =>
+    // Events are discarded by default, and nobody can reach a replica with a bad certificate to ask for its status.
+    const warningTrace = {
+      event: trace.event.bind(trace),
+      printWarning: (text: string): void => process.emitWarning(text, { code: 'KVD_UNAUTHENTICATED' }),
+    };
+    asker.certificates?.startWatching(options.id, this.address, warningTrace, (pems) =>
       this.#port.renewCertificates(pems),
     );
   }

@@ -50,8 +50,7 @@ const NOT_THE_STORE = {
 /** kvctl tries the next member after this code. */
 const WITHOUT_ADMIN = {
   code: 'KVD_UNAVAILABLE',
-  message:
-    'this port serves only the replicas of a kvd/log cluster; for kvctl, open the log with admin: true',
+  message: 'this replica of a kvd/log cluster serves neither kvctl nor probes; open the log with admin: true',
 };
 const WITHOUT_CLIENTS = {
   code: 'KVD_NOT_FOUND',

@@ -37,7 +37,7 @@ const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;
 const EXPIRY_ALARM_DAYS = 3;
 /** The expiry dates in the `tls` object of a status, and what a message calls each certificate. */
-const EXPIRY_FIELD_LABELS = { certExpires: 'certificate', caExpires: 'CA' };
+const EXPIRY_FIELD_LABELS = { certExpires: 'certificate chain', caExpires: 'CA' };
 export const RENEW_COMMAND = 'kvctl cert renew --dir tls';
 
 /** The cluster-wide information that the checks of a replica need. */

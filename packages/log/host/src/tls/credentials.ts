@@ -104,7 +104,10 @@ export function certificateProblemsOf(
   else if (nowMs < notBeforeMs)
     add('dates', `the certificate is not valid before ${new Date(notBeforeMs).toISOString()}`);
   if (issuerOf(credentials) === null)
-    add('issuer', `the certificate was not issued by the CA in ${nameOf('tls-ca')}`);
+    add(
+      'issuer',
+      `the certificate was not issued by the CA in ${nameOf('tls-ca')}, or ${nameOf('tls-cert')} lacks an intermediate certificate`,
+    );
   // A replica is a TLS server when it accepts connections, and a TLS client when it connects to peers.
   if (!isForServers(leaf) || !isForClients(leaf))
     add('purpose', 'the certificate must be for servers and for clients (extended key usage)');

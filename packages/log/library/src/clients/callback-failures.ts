@@ -30,7 +30,7 @@ export class CallbackFailures {
     this.#report(errorReport(thrown), callback, caller);
     return new KvdError(
       'KVD_BAD_REQUEST',
-      `${callback} has thrown an exception, which the replica has logged; only the message of a Rejection or a KvdError is shown to a caller`,
+      `${callback} has thrown an exception, which the replica has logged; to show a caller the reason, throw a KvdError`,
     );
   }
 
@@ -46,6 +46,6 @@ export class CallbackFailures {
     this.trace.event('error', 'client-callback-failed', { callback, caller, reason, suppressed });
     if (this.#warnedOf.has(callback)) return;
     this.#warnedOf.add(callback);
-    process.emitWarning(`${callback} has thrown ${reason}`, { code: 'KVD_MACHINE_FAILED' });
+    process.emitWarning(`${callback} has thrown ${reason}`, { code: 'KVD_BAD_REQUEST' });
   }
 }
