@@ -71,7 +71,11 @@ function send(
 ): void {
   if (caller.isRetired) return;
   const txn = unconditional(...operations);
-  mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...txn }), then, EXPECTED_WRITE_ERRORS);
+  // A job with a compensation due is not deleted. The reference model checks each such refusal.
+  const errors = operations.some(({ type }) => type === 'cancel-job')
+    ? ([...EXPECTED_WRITE_ERRORS, 'KVD_BAD_REQUEST'] as const)
+    : EXPECTED_WRITE_ERRORS;
+  mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...txn }), then, errors);
 }
 
 function drawStage(random: Random, beatMs: number): Stage {
