@@ -106,6 +106,19 @@ test('results of queries that nobody reads', async (t) => {
   await replica.verify();
 });
 
+test('results of queries that are asked and read all at once', async (t) => {
+  const replica = await startReplica(t);
+  const raws = await Promise.all(times(200, () => replica.webSocket()));
+  // The kernel's buffers grow in the first round, and then take whole results without a wait.
+  for (let round = 0; round < 3; round += 1)
+    await Promise.all(
+      raws.flatMap(({ request }) =>
+        times(8, () => request({ type: 'query', name: 'sized', args: LARGE_NUMBER })),
+      ),
+    );
+  await replica.verify(640);
+});
+
 test('HTTP responses that nobody reads', async (t) => {
   const replica = await startReplica(t);
   times(170, () => replica.socket(sizedQuery(LARGE).repeat(8)));

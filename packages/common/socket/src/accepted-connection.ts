@@ -39,6 +39,8 @@ export abstract class AcceptedConnection {
   readonly #output: Transfer;
   /** True if a frame has ended in the chunk that was read last. */
   #hasFrameEnded = false;
+  /** The bytes that were sent since the socket last called back. It keeps them until then, even if the kernel has taken them at once. */
+  #bytesSinceCallback = 0;
   /** Fires if the hello does not arrive in time. */
   readonly #deadline: NodeJS.Timeout;
 
@@ -154,15 +156,20 @@ export abstract class AcceptedConnection {
   protected send(message: Uint8Array): void {
     if (this.isClosed) return;
     this.#coalescer.push(message);
-    this.#output.resize(this.bufferedBytes);
+    this.#countOutput();
   }
 
   /** Sends at once. */
   protected sendFrame(frame: Uint8Array): void {
     if (this.#ws.readyState !== WebSocket.OPEN) return;
     this.#ws.send(frame, this.#onSent);
-    this.#output.resize(this.bufferedBytes);
+    this.#bytesSinceCallback += frame.length;
+    this.#countOutput();
     this.#applyBackpressure();
+  }
+
+  #countOutput(): void {
+    this.#output.resize(Math.max(this.bufferedBytes, this.#bytesSinceCallback));
   }
 
   /** What follows the end of a frame in the same chunk is not counted. */
@@ -188,6 +195,7 @@ export abstract class AcceptedConnection {
 
   readonly #onSent = (): void => {
     const { bufferedBytes } = this;
+    this.#bytesSinceCallback = 0;
     this.#output.resize(bufferedBytes);
     if (!this.#ws.isPaused || bufferedBytes >= this.#options.backlogBytes / 2 || this.isBacklogged) return;
     this.#ws.resume();

@@ -62,11 +62,9 @@ export function encodeOutcome(outcome: Outcome, clusterVersion = 0): Uint8Array 
   }
 }
 
-/** The outcome of a call that has returned this value. @throws KvdError as prepareValue() does */
-export function encodeReturned(value: unknown, what: string): Uint8Array {
-  return value === undefined
-    ? encodeAs(storedCodec, { type: 'undefined' })
-    : encodeResult(prepareValue(value, what));
+/** The outcome of a call that has returned this value. */
+export function encodeReturned(value: PreparedValue | undefined): Uint8Array {
+  return value === undefined ? encodeAs(storedCodec, { type: 'undefined' }) : encodeResult(value);
 }
 
 /** What a client is told if the application's check or query has thrown this. It never throws. */

@@ -20,6 +20,7 @@ import {
   encodeOutcome,
   encodeReturned,
   errorResponseOf,
+  prepareValue,
   type RequestHandler,
   STATUS_QUERY,
 } from '@kvd/protocol/machine';
@@ -191,7 +192,11 @@ export class ClientConnection extends AcceptedConnection implements RemoteClient
       timeoutMs: TIMEOUT_MS_MAX,
       decodeArguments: () => (args.length === 0 ? undefined : decodeUntrustedValue(args, 'the argument')),
       hasRoom: () => this.bufferedBytes <= QUERY_BACKLOG_BYTES && this.hasRoomFor(0),
-      onResult: (result) => send(encodeReturned(result, 'the result of the query')),
+      onResult: (result) => {
+        const value = result === undefined ? undefined : prepareValue(result, 'the result of the query');
+        // A result that is refused gets no buffer, since many of those would outrun the garbage collector.
+        return this.hasRoomFor(value?.length ?? 0) && send(encodeReturned(value));
+      },
       onError: (thrown, isFinal) => {
         const error = errorForClient(thrown);
         if (!isFinal) return end(errorResponseOf(error));

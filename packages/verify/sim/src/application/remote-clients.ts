@@ -21,6 +21,7 @@ import {
   encodeClientRequest,
   encodeClientResponse,
   encodeReturned,
+  prepareValue,
   errorResponseOf,
 } from '@kvd/protocol/machine';
 import { safety } from '../checkers/violation.js';
@@ -278,7 +279,7 @@ class Connection implements LogChannel, RemoteClient {
     try {
       if (request.type !== 'query') return replica.serveClient(this, request, respond);
       replica
-        .read(() => encodeReturned(machine.index, 'the index'))
+        .read(() => encodeReturned(prepareValue(machine.index)))
         .then((outcome) => respond({ type: 'outcomes', outcomes: [outcome] }), fail);
     } catch (error) {
       fail(error);
