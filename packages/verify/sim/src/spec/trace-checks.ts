@@ -35,7 +35,7 @@ export const REJECTED_BUGS: readonly (readonly [bug: string, seed: number, actio
     ['long-cut', 1, 'Sync', 'S9'],
     ['in-force-at-once', 1, 'LearnFromVotes', 'S5-quorum'],
     ['old-quorum', 1, 'LearnFromVotes', 'S5-quorum'],
-    ['old-incarnation-counts', 4, 'LearnFromVotes', 'S5-quorum'],
+    ['old-incarnation-counts', 3, 'LearnFromVotes', 'S5-quorum'],
     ['removed-votes', 1, 'LearnFromVotes', 'S5-quorum'],
     ['unasked-voters', 54, 'ProposeFilling', 'S3-highest'],
     ['witness-cuts-too-far', 1, 'Truncate', 'W1'],
