@@ -98,11 +98,13 @@ const isNearlyFull = (bytes: number): boolean => bytes > 0.9 * TRANSFER_BYTES;
 test('results of queries that nobody reads', async (t) => {
   const replica = await startReplica(t);
   const raws = await Promise.all(times(170, () => replica.webSocket()));
-  for (const { ws, request } of raws) {
-    ws.pause();
-    void times(8, () => request({ type: 'query', name: 'sized', args: LARGE_NUMBER }));
-  }
-  await replica.until('transfer_bytes', '"out"', isNearlyFull);
+  for (const { ws } of raws) ws.pause();
+  // The kernel's buffers take the first results.
+  await until(async () => {
+    for (const { request } of raws)
+      void times(8, () => request({ type: 'query', name: 'sized', args: LARGE_NUMBER }));
+    return isNearlyFull(await replica.metric('transfer_bytes', '"out"'));
+  }, 'a full budget');
   await replica.verify();
 });
 
