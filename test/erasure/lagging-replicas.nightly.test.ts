@@ -127,7 +127,7 @@ test('a replica that recorded a wrong revision for its purge repairs itself from
   Object.assign(replica.ports.purger ?? {}, { purgedRevision: 1_000 });
   replica.log.internals.stateManager.trust.dispatch({
     type: 'diverged',
-    divergence: { isSplit: false, isLogIntact: true, slot: 1, index: 0, agreedIndex: 0, clusterVersion: 0 },
+    divergence: { isSplit: false, isLogIntact: true, slot: 1, index: 0, agreedIndex: 0 },
     reason: 'injected',
     isBug: false,
     from: leader,
