@@ -488,17 +488,20 @@ test('the unread responses of all clients together are bounded, and watches wait
     sink.reply(requestId, entryOf(MIB));
     most = Math.max(most, listener.stats().bufferedBytes);
   };
-  const { listener, asked, watching, address } = await startListener(t, {}, answer, transfers);
+  const { listener, watching, address } = await startListener(t, {}, answer, transfers);
   const watcher = await bareUpgraded(t, address, '/client');
   watcher.write(clientFrame(Buffer.concat([helloBytes(), encodeWatch(1, watchA)])));
   await until('it watches', () => watching.length === 1);
   const requests = Array.from({ length: 20 }, (_, i) => encodeRequest(i + 1, get('k')));
-  for (let n = 0; n < 4; n += 1) {
-    const deaf = await bareUpgraded(t, address, '/client');
-    deaf.pause().write(clientFrame(Buffer.concat([helloBytes(), ...requests])));
-  }
   const hasRoom = (): boolean => watching[0]?.sink.hasRoomFor?.(MIB) === true;
-  await until('the budget is used up', () => asked.length === 80 && !hasRoom());
+  const deaf = await Promise.all(Array.from({ length: 4 }, () => bareUpgraded(t, address, '/client')));
+  for (const socket of deaf) socket.pause().write(clientFrame(helloBytes()));
+  // The kernel's buffers take the first responses.
+  await until('the budget is used up', () => {
+    if (!hasRoom()) return true;
+    for (const socket of deaf) socket.write(clientFrame(Buffer.concat(requests)));
+    return false;
+  });
   t.ok(most < 9 * MIB, `${most} bytes waited at most`);
   await until('the stalled clients have made way', hasRoom);
 });
