@@ -355,6 +355,20 @@ t.test(
   },
 );
 
+t.test('kvctl drops and clears a failed job with a compensation due only with --force', async (t) => {
+  for (const [command, ...words] of [
+    ['drop', 'a'],
+    ['clear', '--state', 'failed'],
+  ] as const) {
+    const bank = new Bank('charge', 'refund');
+    const queue = await failed(t, bank, saga(bank.charge, bank.refund('charge')));
+    t.match((await kvctl('queue', command, queue.name, ...words)).stderr, /compensation due/);
+    t.ok(await queue.get('a'));
+    await kvctl('queue', command, queue.name, ...words, '--force');
+    t.notOk(await queue.get('a'));
+  }
+});
+
 t.test('a retry after a missed deadline is refused, and its advice completes the job', async (t) => {
   const bank = new Bank();
   const deadline: Task = async (job) =>

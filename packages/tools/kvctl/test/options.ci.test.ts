@@ -68,6 +68,8 @@ const CLUSTER_SITES = 'test/sites/kvctl-cluster-sites.nightly.test.ts';
 const KVCTL = 'test/kvctl/kvctl.nightly.test.ts';
 const LOAD = 'test/kvctl/load.nightly.test.ts';
 const QUEUE = 'test/jobs/queue.nightly.test.ts';
+const REPAIRS = 'test/jobs/repair-conformance.test.ts';
+const STATED_EFFECTS = 'test/jobs/workflows/stated-effects.test.ts';
 const TOKENS = 'test/security/tokens.nightly.test.ts';
 const WORKFLOWS = 'test/jobs/workflows/kvctl-workflows.nightly.test.ts';
 const USERS = 'test/etcd/users.nightly.test.ts';
@@ -163,8 +165,13 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'queue list --state': QUEUE,
   'queue retry --all': QUEUE,
   'queue retry --from': WORKFLOWS,
-  'queue retry --force': 'test/jobs/repair-conformance.test.ts',
-  'queue retry --revoke': 'test/jobs/support/operators.ts',
+  'queue retry --force': REPAIRS,
+  'queue retry --revoke': REPAIRS,
+  'queue retry --undone': REPAIRS,
+  'queue retry --standing': REPAIRS,
+  'queue cancel --force': STATED_EFFECTS,
+  'queue clear --force': STATED_EFFECTS,
+  'queue drop --force': STATED_EFFECTS,
   'queue failed --canceled': 'test/jobs/support/operators.ts',
   'queue erase --force': 'test/jobs/workflows/hidden-effects.test.ts',
   'queue schedule --time-zone': QUEUE,
