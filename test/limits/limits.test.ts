@@ -2,7 +2,7 @@
  * Every row of LIMITS.md is tested at its limit and far past it, with the figures that the page gives. After each case, neither
  * the replica nor this process, which holds the clients, may have exceeded a cap on memory. A row without a case fails.
  */
-import { once } from 'node:events';
+import { on, once } from 'node:events';
 import { connect } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { compare, KvdError, op } from '@kvd/client';
@@ -11,6 +11,7 @@ import { dialWebSocket } from '@kvd/socket';
 import {
   attemptEnd,
   type Command,
+  decodeServerFrame,
   encodeClientHello,
   encodeRequest,
   EXTENDED_WELCOME_HEADER,
@@ -602,20 +603,34 @@ const CASES: Readonly<Record<string, (...figures: number[]) => Case | readonly C
       const hello = encodeClientHello({ type: 'client-hello', protocolVersion: 1, clusterId: '', name: '' });
       const frame = Buffer.concat([hello, ...times(60, (at) => encodeRequest(at + 1, get))]);
       const options = { headers: { [EXTENDED_WELCOME_HEADER]: '1' } };
-      const sockets = times(Math.ceil((10 * max) / 60e6), () =>
+      const dial = () =>
         dialWebSocket(replica.cluster.endpoints[0] ?? '', '/client', options, null).on(
           'error',
           () => undefined,
-        ),
-      );
+        );
+      const sockets = times(Math.ceil((10 * max) / 60e6), dial);
       await Promise.all(sockets.map((ws) => once(ws, 'open')));
       for (const ws of sockets) {
         ws.pause();
         ws.send(frame);
       }
-      const read = () => replica.http('/v1/kv/unread').then(() => 'served', String);
-      await until(async () => (await read()).includes('KVD_OVERLOADED'), 'a refusal');
-      await until(async () => (await read()) === 'served', 'the eviction of the stalled clients');
+      // The kernel's buffers take some responses, which leaves room for a few more. So a client that reads asks for many at once.
+      const countServed = async (): Promise<number> => {
+        const ws = dial().once('open', () => ws.send(frame));
+        const types: string[] = [];
+        for await (const [data] of on(ws, 'message')) {
+          decodeServerFrame(data, {
+            onWelcome: () => undefined,
+            onWatchMessage: () => undefined,
+            onResponse: (_id, { type }) => void types.push(type),
+          });
+          if (types.length === 60) break;
+        }
+        ws.terminate();
+        return types.filter((type) => type !== 'error').length;
+      };
+      await until(async () => (await countServed()) < 60, 'a refusal');
+      await until(async () => (await countServed()) === 60, 'the eviction of the stalled clients');
       t.pass();
       for (const ws of sockets) ws.terminate();
     }),

@@ -6,7 +6,7 @@ import { test } from 'tap';
 import { ClientLogs } from '../log/support/client-logs.js';
 import { call } from '../log/support/admin.js';
 import { Counters, freeAddress, PATIENT } from '../log/support/counters.js';
-import { KvdProcess } from '../support/kvd-process.js';
+import { KvdProcess, until } from '../support/kvd-process.js';
 import { kvctlBin, runProgram } from '../support/cluster.js';
 import { type CertificateFiles, TestAuthority, tlsFlags } from './support/certificates.js';
 
@@ -159,8 +159,9 @@ test('a certificate stands for a token only if its name is listed', async (t) =>
   await new KvdProcess(t, [...replica, ...tlsFlags(authority, own), '--tls-client-names', 'app']).ready();
   const kvctl = (files: CertificateFiles, ...words: string[]) =>
     runProgram(kvctlBin, ['-e', address, ...tlsFlags(authority, files), ...words]);
-  await kvctl(own, 'token', 'create', 'app', '--write', 'a/');
-  await kvctl(own, 'auth', 'enable');
+  await until(async () => (await kvctl(own, 'put', 'ready', '1')).code === 0, 'a leader');
+  t.match(await kvctl(own, 'token', 'create', 'app', '--write', 'a/'), { code: 0 });
+  t.match(await kvctl(own, 'auth', 'enable'), { code: 0 });
 
   t.match(await kvctl(authority.issue({ name: 'app', hosts: ['app.example'] }), 'put', 'a/1', '1'), {
     code: 0,

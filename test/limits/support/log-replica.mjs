@@ -1,4 +1,5 @@
 // A replica of kvd/log whose clients can ask for results of any size. Its parent asks for its metrics by messages.
+import { readFileSync } from 'node:fs';
 import { openLog } from '@kvd/log-library';
 
 const sized = (bytes) => (typeof bytes === 'number' ? new Uint8Array(bytes) : null);
@@ -12,7 +13,12 @@ const log = await openLog({
     entries: () => true,
   },
 });
-const report = async () => ({ metrics: await log.metrics(), peakMib: process.resourceUsage().maxRSS / 1024 });
+/** On Linux, maxRSS begins at the size of the process that has forked this one. */
+const peakKib = () =>
+  process.platform === 'linux'
+    ? Number(/^VmHWM:\s*(\d+)/m.exec(readFileSync('/proc/self/status', 'utf8'))[1])
+    : process.resourceUsage().maxRSS;
+const report = async () => ({ metrics: await log.metrics(), peakMib: peakKib() / 1024 });
 process.on('message', () => void report().then((each) => process.send(each)));
 process.on('disconnect', () => process.exit());
 process.send(null);
