@@ -140,8 +140,8 @@ export function waitKey(id: string, name: string): string {
   return waitsPrefix(id) + name;
 }
 
-/** The key of a signal has room for 15 digits. */
-export const SIGNAL_NUMBER_LIMIT = 1e15;
+/** The numbers of signals are below this, so that those that follow are safe integers too. */
+export const SIGNAL_NUMBER_LIMIT = 4e15;
 
 /** A job's signals of one name are numbered in the order in which they were sent. */
 export function signalKey(id: string, name: string, number: number): string {

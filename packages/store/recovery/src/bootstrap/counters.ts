@@ -2,13 +2,13 @@
  * Where the counters of a restored or recovered cluster begin. Such clusters know nothing of each other, so only the clock can
  * put them in order.
  *
- * Rule: the first revision is the time in ms since 2026, plus a billion for each restore that has led to the new cluster.
+ * Rule: the first revision is ten for each ms since 2026, plus a billion for each restore that has led to the new cluster.
  * Why safe: that is a billion above the revisions of the old cluster, and above those of every earlier restore of its backups, unless
- *   such a cluster has averaged 1,000 changes a second. So fencing tokens keep increasing too.
- * Why not microseconds, as for a log's indexes: the key of a workflow's signal has room only for revisions below 976 billion
+ *   such a cluster has averaged 10,000 changes a second. So fencing tokens keep increasing too.
+ * Why not microseconds, as for a log's indexes: the key of a workflow's signal has room only for revisions below 3.9 trillion
  *   (firstNumberOf() in @kvd/store-protocol).
  *
- * Rule: if the old cluster was ahead of that clock, the step is a billion, and grows with the age of the backup.
+ * Rule: if the old cluster was ahead of that clock, the step is a billion, and grows as fast with the age of the backup.
  * Rule: if the clock is behind the backup, or the step would use up that room, the step is random.
  */
 import { awaitCreationTime } from '@kvd/data-directory';
@@ -19,10 +19,8 @@ import { SLOT_STEP } from './convert-snapshot.js';
 const EPOCH_MS = Date.UTC(2026, 0);
 const STEP_MIN = 1_000_000_000;
 const RANDOM_SPREAD = 10_000_000_000;
-/** The step grows more slowly for an old backup, so that one of ten years still fits. */
-const RECENT_MS = 30 * 86_400_000;
-const REVISIONS_PER_RECENT_MS = 10;
-const FIRST_REVISION_MAX = 500_000_000_000;
+const REVISIONS_PER_MS = 10;
+const FIRST_REVISION_MAX = 3_400_000_000_000;
 
 /** The old cluster at the end of what is known about it. */
 export interface FormerCluster {
@@ -46,17 +44,10 @@ export function revisionStepAt(
   const randomStep = STEP_MIN + Math.floor(random * RANDOM_SPREAD);
   if (timeMs !== null && createdMs < timeMs) return randomStep;
   const restores = Math.floor(slot / SLOT_STEP) + 1;
-  const stepAt = (atMs: number): number => Math.floor(atMs - EPOCH_MS) + restores * STEP_MIN - revision;
-  const byAge = timeMs === null ? randomStep : stepOfAge(createdMs - timeMs);
-  const wasAhead = stepAt(timeMs ?? createdMs) < STEP_MIN;
-  const step = wasAhead ? Math.max(byAge, stepAt(createdMs)) : stepAt(createdMs);
-  if (revision + step <= FIRST_REVISION_MAX) return step;
-  return revision + byAge <= FIRST_REVISION_MAX ? byAge : randomStep;
-}
-
-function stepOfAge(ageMs: number): number {
-  const recentMs = Math.min(ageMs, RECENT_MS);
-  return STEP_MIN + Math.floor(recentMs * REVISIONS_PER_RECENT_MS + (ageMs - recentMs));
+  const byClock = (createdMs - EPOCH_MS) * REVISIONS_PER_MS + restores * STEP_MIN - revision;
+  const byAge = timeMs === null ? randomStep : STEP_MIN + (createdMs - timeMs) * REVISIONS_PER_MS;
+  const step = [Math.max(byClock, byAge), byAge].find((each) => revision + each <= FIRST_REVISION_MAX);
+  return Math.floor(step ?? randomStep);
 }
 
 /** The number after which the journals, queues and leases of a cluster continue that is created now: the time in microseconds since 2026. */

@@ -22,13 +22,14 @@ test('a later restore begins above the changes of an earlier one, whichever back
     }));
     for (const first of backups) {
       t.ok(firstRevision(first, 0) >= first.revision + 1_000_000_000);
-      for (const second of backups) t.equal(firstRevision(second, 60_000), firstRevision(first, 0) + 60_000);
+      for (const second of backups)
+        t.equal(firstRevision(second, 60_000), firstRevision(first, 0) + 60 * 10_000);
     }
   }
 });
 
 test('a cluster that was ahead of the clock is continued a billion higher, and more with the age of its backup', async (t) => {
-  const busy = { ...BACKUP, revision: 100_000_000_000 };
+  const busy = { ...BACKUP, revision: 1_000_000_000_000 };
   t.equal(firstRevision(busy, 0), busy.revision + 1_000_000_000);
   t.equal(firstRevision(busy, 60_000), firstRevision(busy, 0) + 60 * 10_000);
 });

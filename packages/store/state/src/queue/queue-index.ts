@@ -426,7 +426,7 @@ export class QueueIndex {
         return this.waits.setWithdrawn(key, wait === null && parseValue(record, parseWithdrawnWait) !== null);
       }
       case 'signal': {
-        const key = parseSignalKey(rest);
+        const key = parseSignalKey(rest, this.rules);
         if (key !== null) this.waits.setSignal(key, parseValue(record, parseSentMs));
         return;
       }

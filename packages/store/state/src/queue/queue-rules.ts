@@ -103,6 +103,8 @@ export const CURRENT_RULES = {
   signalsWithStart: true,
   /** Rule J22: a job with a compensation due is deleted only with `force`. */
   keepsDueCompensations: true,
+  /** The number of a signal may have 16 digits, which the revisions of a restored cluster need. */
+  hasLongSignalNumbers: true,
 } as const;
 
 export type QueueRules = { readonly [Rule in keyof typeof CURRENT_RULES]: boolean };

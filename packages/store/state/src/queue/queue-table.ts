@@ -95,6 +95,7 @@ export class QueueTable {
   setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
     const lowestVersion = this.versionDependentKeys === null ? versionOf('strict-queues') : 0;
     const rules = queueRulesAt(Math.max(clusterVersion, lowestVersion));
+    const signalsChange = rules.hasLongSignalNumbers !== this.rules.hasLongSignalNumbers;
     const linksChange = rules.retainsChildren !== this.rules.retainsChildren;
     if (rules.enforcesDeadlines !== this.rules.enforcesDeadlines)
       for (const queue of this.queues.values()) this.timers.onChanged(queue);
@@ -110,6 +111,8 @@ export class QueueTable {
     }
     this.rules = rules;
     if (rules.validatesKeys) this.versionDependentKeys = null;
+    if (signalsChange)
+      for (const key of [...this.malformedSubkeysIn('', '\uffff')]) this.update(key, keys.lookup(key));
     if (linksChange) for (const queue of this.queues.values()) this.refreshEndedLinks(queue);
   }
 
@@ -232,7 +235,8 @@ export class QueueTable {
 
 /** True for a wait or a signal that the queue has just been given, and has not indexed. */
 function isRejectedByParser(queue: QueueIndex, { kind, rest }: QueueKey, record: KvRecord): boolean {
-  if (kind === 'signal') return parseSignalKey(rest) === null || parseSentMs(valueOf(record)) === null;
+  if (kind === 'signal')
+    return parseSignalKey(rest, queue.rules) === null || parseSentMs(valueOf(record)) === null;
   if (kind !== 'wait') return false;
   const wait = parseWaitKey(rest);
   return wait === null || !queue.waits.has(wait);

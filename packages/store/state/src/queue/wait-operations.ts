@@ -38,6 +38,7 @@ import { fromKeyString, toKeyString } from './queue-keys.js';
 import { asNonNegativeInteger } from './records.js';
 import {
   type EndedWait,
+  isSignalNumber,
   type JobRef,
   type ParentLink,
   parseWithdrawnWait,
@@ -365,7 +366,9 @@ export class WaitOperations {
     const data = start < 0 ? Buffer.from('null') : record.subarray(start + VALUE_FIELD.length, -1);
     const sentMs = asNonNegativeInteger(fields['sentMs'] ?? fields['endMs']) ?? 0;
     const number = asNonNegativeInteger(fields['number']) ?? SIGNAL_NUMBER_LIMIT;
-    const former = number < SIGNAL_NUMBER_LIMIT ? target.prefix + signalKey(target.id, name, number) : null;
+    const former = isSignalNumber(number, this.context.queues.rules)
+      ? target.prefix + signalKey(target.id, name, number)
+      : null;
     const key = former === null || this.branch.exists(former) ? this.newSignalKey(target, name) : former;
     return this.putSignal(target, key, signalValue(sentMs, data));
   }

@@ -8,6 +8,7 @@ import {
   jsonDepth,
   QUEUE_RECORD_BYTES_MAX,
   SIGNAL_NAME_BYTES_MAX,
+  SIGNAL_NUMBER_LIMIT,
   VALUE_BYTES_MAX,
   WAIT_NAME_BYTES_MAX,
   type WaitOutcome,
@@ -17,6 +18,7 @@ import {
 import { asBuffer } from '@kvd/storage';
 import { FieldScanner } from './field-scanner.js';
 import { fromKeyString, isId, isLabel, isQueueName, parseJobSubkey, toKeyString } from './queue-keys.js';
+import type { QueueRules } from './queue-rules.js';
 import { asNonNegativeInteger, parseJsonFields } from './records.js';
 
 export interface JobRef {
@@ -125,8 +127,7 @@ const WITHDRAWN_HEAD = '{"withdrawn":';
 const MOVE_FIELDS = /^,(?:"before"|"endRevision":\d{1,16},"moveRevision"):\d{1,16}(?=[,}])/;
 const MOVE_FIELDS_BYTES = 64;
 const DATA_FIELD = ',"data":';
-/** A signal's name and number. The leading zeros keep the number, and the one after it, a safe integer. */
-const NAME_AND_NUMBER = /^(.+)\/0(\d{15})$/s;
+const NAME_AND_NUMBER = /^(.+)\/(\d{16})$/s;
 
 /** `rest` is the part of the key after `wait/`. */
 export function parseWaitKey(rest: string): JobItem | null {
@@ -301,11 +302,15 @@ function fieldsOf({ sinceMs, untilMs, signal, child }: WaitCondition): object {
   };
 }
 
+export function isSignalNumber(number: number, rules: QueueRules): boolean {
+  return number < (rules.hasLongSignalNumbers ? SIGNAL_NUMBER_LIMIT : 1e15);
+}
+
 /** `rest` is the part of the key after `signal/`. */
-export function parseSignalKey(rest: string): Omit<Signal, 'sentMs'> | null {
+export function parseSignalKey(rest: string, rules: QueueRules): Omit<Signal, 'sentMs'> | null {
   const subkey = parseJobSubkey(rest);
   const [, name = '', digits] = NAME_AND_NUMBER.exec(subkey?.rest ?? '') ?? [];
-  return subkey !== null && isLabel(name, SIGNAL_NAME_BYTES_MAX)
+  return subkey !== null && isLabel(name, SIGNAL_NAME_BYTES_MAX) && isSignalNumber(Number(digits), rules)
     ? { id: subkey.id, name, number: Number(digits) }
     : null;
 }

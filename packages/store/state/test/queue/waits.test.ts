@@ -46,6 +46,25 @@ test('signals that arrive early are received in order, one by each wait', async 
   t.match(job('p'), { state: 'running' });
 });
 
+test('the number of a signal may have 16 digits once all replicas read such keys', async (t) => {
+  const { cluster, commit, wait, advance } = await startQueues(10, versionOf('clean-cancellation'));
+  await commit(op.enqueue('q', null, { id: 'p' }));
+  const put = (number: number) =>
+    commit(op.put(`kvd/queue/q/signal/p/go/${number}`, `{"sentMs":1,"data":${number}}`));
+  await put(3e15);
+  await commit(waitForGo('before', 10));
+  await advance(10);
+  t.match(wait('p', 'before'), { outcome: 'timeout' });
+  await cluster.setLevel(versionOf('due-compensations'));
+  await commit(waitForGo('upgraded', 0));
+  t.equal(wait('p', 'upgraded')?.value, 3e15);
+  await put(3e15 + 1);
+  await commit(op.signal('q', 'p', 'go', 'next'));
+  await cluster.reload();
+  await commit(waitForGo('a', 0), waitForGo('b', 0));
+  t.same([wait('p', 'a')?.value, wait('p', 'b')?.value], [3e15 + 1, 'next']);
+});
+
 test('a signal after the deadline loses even before the timer has fired, and is kept', async (t) => {
   const { cluster, commit, wait } = await withRunningJob();
   await commit(waitForGo('first', 10), suspend);

@@ -5,8 +5,12 @@
 import { supports } from '@kvd/store-protocol';
 import { CURRENT_RULES, type QueueRules } from '../queue-rules.js';
 
-/** Release 0.11.0 lacks the capability `due-compensations`. */
-const RULES_OF_0_11: QueueRules = { ...CURRENT_RULES, keepsDueCompensations: false };
+/** Release 0.11.0 lacks the capabilities of cluster version 14. */
+const RULES_OF_0_11: QueueRules = {
+  ...CURRENT_RULES,
+  keepsDueCompensations: false,
+  hasLongSignalNumbers: false,
+};
 
 /** Release 0.10.0 lacks the capabilities of cluster version 13. */
 const RULES_OF_0_10: QueueRules = {
