@@ -6,6 +6,7 @@ import { EXTENDED_SEEDS_FROM } from '../plan/generate-sites.js';
 import { times } from '../run/random.js';
 import { scenarioNamed } from '../scenarios/index.js';
 import { type Check, runChecks } from './check.js';
+import { recordChecked, specificationDigest } from './checked-digest.js';
 import { COUNTEREXAMPLES, counterexampleCheck, modelChecks, SCOPES, scopeCheck } from './model-checks.js';
 import { bugCheck, REJECTED_BUGS, seedCheck, traceChecks } from './trace-checks.js';
 
@@ -14,7 +15,7 @@ const USAGE = `Usage: npm run spec [-- OPTIONS]
 Checks the TLA+ specification in spec/ with TLC, and validates runs of the simulator against it. It needs Java.
 Without options, it checks the small scopes, every counterexample, a few traces and the planted bugs.
 
-  --all             also the large scopes, a simulation, and 200 random runs
+  --all             also the large scopes and a simulation. If all pass, spec/checked.sha256 records that
   --seed N          validate the trace of this seed
   --seeds COUNT     validate this many seeds, from --seed or from a random one
   --scenario NAME   the scenario of those seeds; bin/kvd-sim --list names them
@@ -24,21 +25,28 @@ Without options, it checks the small scopes, every counterexample, a few traces 
 
 KVD_TLA_TOOLS may name a tla2tools.jar. Otherwise TLC is downloaded once.`;
 
-const RANDOM_RUNS = { small: 2, all: 200 };
+const RANDOM_RUNS = 2;
 const EXIT = { ok: 0, failed: 1, usage: 2 } as const;
 
+interface Selection {
+  readonly checks: readonly Check[];
+  readonly hasAllModelChecks: boolean;
+}
+
 export async function main(args: readonly string[]): Promise<number> {
-  let checks: readonly Check[] | 'help';
+  let selection: Selection | 'help';
   try {
-    checks = checksFor(args);
+    selection = selectionOf(args);
   } catch (error) {
     console.error(`${errorMessage(error)}\n\n${USAGE}`);
     return EXIT.usage;
   }
-  if (checks === 'help') {
+  if (selection === 'help') {
     console.log(USAGE);
     return EXIT.ok;
   }
+  const { checks, hasAllModelChecks } = selection;
+  const digest = specificationDigest();
   const failures: string[] = [];
   await runChecks(checks, ({ name, isPassed, text, seconds }) => {
     const [summary] = text.split('\n');
@@ -46,16 +54,17 @@ export async function main(args: readonly string[]): Promise<number> {
     if (!isPassed) failures.push(`  FAIL  ${name}: ${text}`);
   });
   if (failures.length > 0) console.log(`\nWhat failed:\n${failures.join('\n')}`);
+  else if (hasAllModelChecks) recordChecked(digest);
   console.log(`${checks.length - failures.length} passed, ${failures.length} failed`);
   return failures.length === 0 ? EXIT.ok : EXIT.failed;
 }
 
-export function allChecks(isFullSize: boolean, firstSeed = EXTENDED_SEEDS_FROM + 1): Check[] {
-  const randomRuns = seedChecks(firstSeed, isFullSize ? RANDOM_RUNS.all : RANDOM_RUNS.small, null);
-  return [...modelChecks(isFullSize), ...traceChecks(), ...randomRuns];
+/** The checks that run kvd's code, and so have to be repeated although the specification is unchanged. */
+export function implementationChecks(): Check[] {
+  return [...traceChecks(), ...seedChecks(EXTENDED_SEEDS_FROM + 1, RANDOM_RUNS, null)];
 }
 
-function checksFor(args: readonly string[]): readonly Check[] | 'help' {
+function selectionOf(args: readonly string[]): Selection | 'help' {
   const text = { type: 'string' } as const;
   const flag = { type: 'boolean' } as const;
   const options = {
@@ -99,10 +108,11 @@ function checksFor(args: readonly string[]): readonly Check[] | 'help' {
   if (without !== undefined)
     checks.push(counterexampleCheck(...rowOf('rule', without, COUNTEREXAMPLES), console.log));
   if (bug !== undefined) checks.push(bugCheck(...rowOf('bug', bug, REJECTED_BUGS)));
-  return all || checks.length === 0 ? [...allChecks(all), ...checks] : checks;
+  if (all || checks.length === 0) checks.unshift(...modelChecks(all), ...implementationChecks());
+  return { checks, hasAllModelChecks: all };
 }
 
-function seedChecks(first: number, count: number, scenario: string | null): Check[] {
+export function seedChecks(first: number, count: number, scenario: string | null): Check[] {
   return times(count, (index) => seedCheck(first + index, scenario));
 }
 

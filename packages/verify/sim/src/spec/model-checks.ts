@@ -92,6 +92,13 @@ export const COUNTEREXAMPLES: readonly (readonly [rule: string, scope: string, p
   ['E3', 'purge', 'Durability'],
 ];
 
+/** What decides the verdicts of these checks, apart from spec/ and TLC (checked-digest.ts). */
+export const MODEL_CHECK_SETTINGS = {
+  scopes: SCOPES.map((scope) => tlcRunOf(scope, '')),
+  simulation: [SIMULATED_SCOPES, SIMULATED_BEHAVIORS, SIMULATED_STEPS_MAX],
+  counterexamples: COUNTEREXAMPLES,
+};
+
 export function modelChecks(isFullSize: boolean): Check[] {
   return [
     ...(isFullSize ? [...SIMULATED_SCOPES, ...LARGE_SCOPES].map(scopeCheck) : []),
