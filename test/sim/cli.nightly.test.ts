@@ -4,12 +4,35 @@ import { closeSync, existsSync, openSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { PaxosNode, type Ready } from '@kvd/paxos';
 import { StepOrder } from '@kvd/store-service/order';
-import { type Bug, EXIT, findExposingSeed, main, REGRESSION_BUGS, PLANTED_BUGS, simulate } from '@kvd/sim';
+import { EXIT, main, type ReplicaOverrides, simulate, withCore } from '@kvd/sim';
 import { type Test, test } from 'tap';
 import { boardAt, readTrace } from '../../packages/tools/console/src/protocol/trace.js';
 
 const SIM = fileURLToPath(new URL('../../bin/kvd-sim', import.meta.url));
+
+/** Every seed exposes these two bugs, so the tests need no search. This one applies a no-op in place of each batch after slot 10. */
+const DISAGREES = withCore(
+  class extends PaxosNode {
+    override takeReady(): Ready | null {
+      const ready = super.takeReady();
+      if (ready === null) return null;
+      const chosen = ready.chosen.map((entry) =>
+        entry.slot > 10 && entry.value.type === 'batch'
+          ? { ...entry, value: { type: 'noop' } as const }
+          : entry,
+      );
+      return { ...ready, chosen };
+    }
+  },
+);
+const LOOPS: ReplicaOverrides = {
+  replica: (_, owner) => {
+    const again = (): void => owner.after(0, again);
+    again();
+  },
+};
 
 interface Ended {
   readonly code: number;
@@ -95,25 +118,22 @@ test('a failed write to stdout is an error', { skip: !existsSync('/dev/full') },
 });
 
 test('the exit status is set before a violation is printed, so a closed pipe cannot hide it', async (t) => {
-  const bug = named(PLANTED_BUGS, 'skipped-slot');
-  const { seed } = await findExposingSeed(bug, 500);
   const events: unknown[] = [];
   t.intercept(process.stdout, 'write', { value: () => events.push('write') > 0 });
   await main(
-    ['--seed', String(seed), '--no-shrink'],
-    (plan) => simulate(plan, { overrides: bug }),
+    ['--seed', '1', '--no-shrink'],
+    (plan) => simulate(plan, { overrides: DISAGREES }),
     (status) => events.push(status),
   );
   t.same(events.slice(0, 2), [EXIT.safety, 'write']);
 });
 
-/** Runs main() with a planted bug on a seed that exposes it, and returns the output. */
-async function withBug(t: Test, bug: Bug, seed: number, ...more: string[]): Promise<Ended> {
+/** Runs main() with a planted bug and returns the output. */
+async function withBug(t: Test, bug: ReplicaOverrides, ...more: string[]): Promise<Ended> {
   const written: string[] = [];
   t.intercept(process.stdout, 'write', { value: (text: string) => written.push(text) > 0 });
   t.intercept(process.stderr, 'write', { value: () => true });
-  const args = ['--seed', String(seed), '--replicas', String(bug.replicas), ...more];
-  if (bug.scenario !== undefined) args.push('--scenario', bug.scenario);
+  const args = ['--seed', '1', '--replicas', '3', ...more];
   const code = await main(args, (plan, options) => simulate(plan, { ...options, overrides: bug }));
   return { code, stdout: written.join(''), stderr: '' };
 }
@@ -133,32 +153,25 @@ test('in a trace, every step comes after its cause, even under faults', async (t
 });
 
 test('a safety violation exits with 1 and prints a shrunk run and the command that replays it', async (t) => {
-  const bug = { ...named(PLANTED_BUGS, 'promise-hides-entries'), replicas: 3 };
-  const { seed } = await findExposingSeed(bug, 500);
   const file = join(t.testdir({}), 'trace.jsonl');
-  const { code, stdout } = await withBug(t, bug, seed ?? 0, '--trace-file', file);
+  const { code, stdout } = await withBug(t, DISAGREES, '--trace-file', file);
   t.equal(code, EXIT.safety);
   t.match(stdout, /safety, agreement: /);
   judgeTrace(t, file);
   const [, left, all] = /(\d+) of (\d+) operations reproduce it/.exec(stdout) ?? [];
   t.ok(Number(left) < Number(all), `${left} of ${all} operations are left`);
-  t.match(
-    stdout,
-    new RegExp(`replay: bin/kvd-sim --seed ${seed} --replicas 3 --faults \\S+ --operations \\S+ --trace`),
-  );
+  t.match(stdout, /replay: bin\/kvd-sim --seed 1 --replicas 3 --faults \S+ --operations \S+ --trace/);
 });
 
 test('a liveness violation exits with 6', async (t) => {
-  const bug = named(REGRESSION_BUGS, 'never-its-own-disk');
-  const { seed } = await findExposingSeed(bug, 500);
-  const { code, stdout } = await withBug(t, bug, seed ?? 0, '--no-shrink');
+  const { code, stdout } = await withBug(t, LOOPS, '--no-shrink');
   t.equal(code, EXIT.liveness);
   t.match(stdout, /liveness, /);
 });
 
 /**
- * Checks that the console can play the trace, that every accepted slot was proposed, and that the trace ends where two
- * values were chosen.
+ * Checks that the console can play the trace, that every accepted slot was proposed, and that the trace ends where a
+ * replica disagrees.
  */
 function judgeTrace(t: Test, file: string): void {
   const text = readFileSync(file, 'utf8');
@@ -182,10 +195,4 @@ function judgeTrace(t: Test, file: string): void {
   t.match(accepts[0], { from: Number, to: Number, slot: Number, ballot: /^\d+\.\d$/ });
   const arrived = accepts.filter(({ at, arrives }) => arrives !== null && Number(arrives) > Number(at));
   t.ok(arrived.length > 0, 'most messages arrive');
-}
-
-function named(bugs: readonly Bug[], name: string): Bug {
-  const bug = bugs.find((one) => one.name === name);
-  if (bug === undefined) throw new Error(`no bug is called ${name}`);
-  return bug;
 }

@@ -19,7 +19,7 @@
 export type { Application, ProcessStart } from './application/application.js';
 export { runRestoredDirectories } from './application/restored-directories.js';
 export { runApplication } from './application/run-application.js';
-export { withRules } from './bugs/broken-cores.js';
+export { withCore, withRules } from './bugs/broken-cores.js';
 export type { Bug } from './bugs/bug.js';
 export { overrideProperty, wrap } from './bugs/patch.js';
 export { findExposingSeed, PLANTED_BUGS } from './bugs/index.js';
