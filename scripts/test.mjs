@@ -4,23 +4,29 @@
 // A test is what a test file declares at its top level. A file that fails without a failed test (it crashed, timed out,
 // declared none) counts as one failed test.
 import { createHash, randomInt } from 'node:crypto';
-import { readFileSync } from 'node:fs';
-import { availableParallelism, constants, getPriority } from 'node:os';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { availableParallelism, constants, getPriority, tmpdir } from 'node:os';
+import path from 'node:path';
 import { longestFirst, saveDurations } from './lib/durations.mjs';
 import { Progress } from './lib/progress.mjs';
 import { RunRecord } from './lib/run-record.mjs';
+import { SearchTurns } from './lib/search-turns.mjs';
 import { filesNamed, readArguments, USAGE, UsageError } from './lib/test-arguments.mjs';
 import { watchTests } from './lib/watch-tests.mjs';
 import { setup, SetupError } from './setup.mjs';
 import {
   isBackground,
   isLong,
-  isRandomized,
+  isRepeated,
+  isSearched,
   isTimed,
   testFiles,
   tierOf,
   timeoutSecondsOf,
 } from './lib/suites.mjs';
+
+const BACKGROUND_JOBS = 2;
+const { PRIORITY_LOW } = constants.priority;
 
 const { flags, names } = argumentsOrExit();
 
@@ -28,6 +34,12 @@ if (flags.watch) {
   await watchTests(process.argv.slice(2).filter((arg) => arg !== '--watch'));
   process.exit();
 }
+
+const SEARCH_MINUTES = 60;
+/** No file starts after this time. Only a search has a budget. */
+const budgetEndMs = flags.search
+  ? performance.now() + 60_000 * Number(flags.minutes ?? SEARCH_MINUTES)
+  : Infinity;
 
 /** The duration of each file that has passed. */
 const durationsMs = new Map();
@@ -43,6 +55,9 @@ let record;
 /** Imported after the set-up, because it needs an installed package. */
 let runTestFile;
 let bundle;
+/** Where test files keep what they build once for the whole run (test/support/shared-build.ts). */
+const sharedDirectory = mkdtempSync(path.join(tmpdir(), 'kvd-shared-'));
+process.env.KVD_TEST_SHARED = sharedDirectory;
 
 try {
   await setup();
@@ -50,10 +65,7 @@ try {
   const { TestBundle } = await import('./lib/bundle-tests.mjs');
   const files = longestFirst(chosen(testFiles()));
   record = openRecord(files);
-  if (record.seed !== undefined) {
-    process.env.KVD_TEST_SEED = record.seed;
-    console.log(`KVD_TEST_SEED=${record.seed}`);
-  }
+  if (record.seed !== undefined) console.log(`KVD_TEST_SEED=${record.seed}`);
   const dueFiles = files.filter(isDue);
   countEarlierResults(files);
   bundle = new TestBundle();
@@ -68,10 +80,10 @@ try {
   else fail(error instanceof SetupError ? `setup: ${error.message}` : error.stack);
 } finally {
   bundle?.remove();
+  rmSync(sharedDirectory, { recursive: true, force: true });
 }
 if (process.env.KVD_LINT_FAILED === '1') fail('lint, see above');
 const skipCount = totals.skipped > 0 ? `, ${totals.skipped} skipped` : '';
-if (failures.length > 0 && record?.seed !== undefined) failures.push(`  with KVD_TEST_SEED=${record.seed}`);
 if (failures.length > 0) console.log(FAILURES + failures.join('\n'));
 console.log(`${totals.passed} passed, ${totals.failed} failed${skipCount}`);
 process.exitCode = totals.failed > 0 ? 1 : 0;
@@ -143,10 +155,12 @@ function count(result) {
   failures.push(...result.summary);
 }
 
-/** The counts of a file, and the beginning of its report if it has failed. */
-function summarize({ passed, failed, skipped, report }) {
+/** The counts and the seed of a file, and the beginning of its report if it has failed. */
+function summarize({ passed, failed, skipped, report }, seed) {
   const lines = failed === 0 ? [] : report.slice(report.search(/^FAIL/m)).split('\n');
-  return { passed, failed, skipped, summary: lines.slice(0, LINES_OF_A_FAILURE).map((line) => `  ${line}`) };
+  const summary = lines.slice(0, LINES_OF_A_FAILURE).map((line) => `  ${line}`);
+  if (failed > 0 && seed !== undefined) summary.push(`    with KVD_TEST_SEED=${seed}`);
+  return { passed, failed, skipped, seed, summary };
 }
 
 async function runAll(files) {
@@ -156,12 +170,16 @@ async function runAll(files) {
     await runByTier(parallel);
     await runConcurrently(files.filter(isTimed), 1);
   };
-  const background = runConcurrently(files.filter(isBackground), 2, {
-    priority: constants.priority.PRIORITY_LOW,
-  });
+  // A search with a given seed, or one that is continued, runs each file once.
+  const repeats = flags.search && !flags.resume && !flags.failed && process.env.KVD_TEST_SEED === undefined;
+  const background = repeats
+    ? runInTurns(files.filter(isBackground))
+    : runConcurrently(files.filter(isBackground), BACKGROUND_JOBS, PRIORITY_LOW);
   await Promise.all([background, foreground()]);
   progress.end();
+  const leftOut = files.filter((file) => !record.results.has(file)).length;
   if (interrupted) fail('interrupted. Add --resume to continue');
+  else if (leftOut > 0) console.log(`the budget ended before ${leftOut} of the files. --resume runs them`);
 }
 
 async function runByTier(files) {
@@ -175,37 +193,58 @@ async function runByTier(files) {
 }
 
 /** Runs the files, `jobs` at a time. */
-async function runConcurrently(files, jobs, { priority = getPriority() } = {}) {
-  const isFullSize = flags.all;
-  const options = {
-    priority,
-    isFullSize,
-    failOnSkip: flags['fail-on-skip'],
-    grep: flags.grep,
-    showsOutput: names.length > 0,
-  };
+async function runConcurrently(files, jobs, priority = getPriority()) {
   const waiting = [...files];
   const work = async () => {
-    while (waiting.length > 0 && !interrupted) {
+    while (waiting.length > 0 && mayStartFile()) {
       const file = waiting.shift();
-      progress.begin(file);
-      const timeoutS = Number(flags.timeout ?? timeoutSecondsOf(file, isFullSize));
-      const result = await runTestFile(file, bundle.moduleOf(file), { ...options, timeoutS });
-      if (result.failed === 0 && !result.interrupted) durationsMs.set(file, result.durationMs);
-      interrupted ||= result.interrupted;
-      const summary = summarize(result);
-      count(summary);
-      if (!result.interrupted) record.add(file, summary);
-      progress.done(file, result.report);
+      await runFile(file, record.results.get(file)?.seed ?? record.seed, priority);
     }
   };
   await Promise.all(Array.from({ length: jobs }, work));
 }
 
+/** Runs the background files of a search, and repeats the randomized ones until they fail or the budget is used up. */
+async function runInTurns(files) {
+  const turns = new SearchTurns(files, record.seed);
+  const work = async () => {
+    for (let turn = turns.take(); turn !== undefined && mayStartFile(); turn = turns.take()) {
+      const { failed, durationMs } = await runFile(turn.file, turn.seed, PRIORITY_LOW);
+      if (failed === 0 && isRepeated(turn.file)) turns.repeat(turn, durationMs);
+    }
+  };
+  await Promise.all(Array.from({ length: BACKGROUND_JOBS }, work));
+}
+
+function mayStartFile() {
+  return !interrupted && performance.now() < budgetEndMs;
+}
+
+async function runFile(file, seed, priority) {
+  progress.begin(file);
+  const result = await runTestFile(file, bundle.moduleOf(file), {
+    priority,
+    isFullSize: flags.all,
+    isSearch: flags.search,
+    seed,
+    timeoutS: Number(flags.timeout ?? timeoutSecondsOf(file, flags.all || flags.search)),
+    failOnSkip: flags['fail-on-skip'],
+    grep: flags.grep,
+    showsOutput: names.length > 0,
+  });
+  if (result.failed === 0 && !result.interrupted) durationsMs.set(file, result.durationMs);
+  interrupted ||= result.interrupted;
+  const summary = summarize(result, seed);
+  count(summary);
+  if (!result.interrupted) record.add(file, summary);
+  progress.done(file, result.report);
+  return result;
+}
+
 function chosen(files) {
   if (names.length > 0) return named(files);
-  if (flags.search) return files.filter(isRandomized);
-  if (flags.all) return files;
+  if (flags.search) return files.filter(isSearched);
+  if (flags.all) return files.filter((file) => tierOf(file) !== 'search');
   return files.filter((file) => tierOf(file) === (flags.ci ? 'ci' : 'quick'));
 }
 

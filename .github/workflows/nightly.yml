@@ -20,4 +20,4 @@ jobs:
       # As root, so that the tests of full disks and power cuts can mount file systems.
       - run: sudo env "PATH=$PATH" npm run test:all -- --fail-on-skip
       - if: ${{ !cancelled() }}
-        run: sudo env "PATH=$PATH" npm run test:search
+        run: sudo env "PATH=$PATH" npm run test:search -- --minutes 180

@@ -4,7 +4,8 @@ import { stdout } from 'node:process';
 export class Progress {
   #startedAt = performance.now();
   #running = new Set();
-  #ended = 0;
+  /** A search runs some files several times. */
+  #ended = new Set();
   #files;
 
   constructor(files) {
@@ -18,9 +19,9 @@ export class Progress {
 
   done(file, report) {
     this.#running.delete(file);
-    this.#ended++;
+    this.#ended.add(file);
     this.#clear();
-    const counter = `  [${this.#ended} of ${this.#files}]`;
+    const counter = `  [${this.#ended.size} of ${this.#files}]`;
     console.log(stdout.isTTY ? report : report.replace(/^(ok  |FAIL|stop)  .*/m, `$&${counter}`));
     this.#show();
   }
@@ -33,7 +34,7 @@ export class Progress {
     if (!stdout.isTTY) return;
     const seconds = Math.round((performance.now() - this.#startedAt) / 1000);
     const time = `${Math.floor(seconds / 60)}:${String(seconds % 60).padStart(2, '0')}`;
-    const line = `${this.#ended} of ${this.#files} files, ${time}, now ${[...this.#running].join(', ')}`;
+    const line = `${this.#ended.size} of ${this.#files} files, ${time}, now ${[...this.#running].join(', ')}`;
     this.#clear();
     stdout.write(line.slice(0, stdout.columns - 1));
   }

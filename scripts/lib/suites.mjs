@@ -5,7 +5,7 @@ import { root } from './run.mjs';
 import { packageFolders } from './workspace.mjs';
 
 /** The end of a file name that states its tier. */
-const TIER_SUFFIX = /\.(quick|ci|nightly)\.test\.ts$/;
+const TIER_SUFFIX = /\.(quick|ci|nightly|search)\.test\.ts$/;
 
 /** Tests that assert on how long a recovery takes, or on counts that grow with time. They run one at a time. */
 const TIMED = [
@@ -17,18 +17,32 @@ const TIMED = [
 /** Tests without deadlines or disk writes. They run at low priority beside the others, so that no core is idle. */
 const BACKGROUND = [
   'test/sim',
+  'packages/store/state/test/kv/large-deletions.ci.test.ts',
+  'packages/store/state/test/queue/workflow-records.ci.test.ts',
+  'packages/tools/playground/test/game.ci.test.ts',
   'packages/verify/checker/test/transactions.nightly.test.ts',
-  'test/jobs/workflows/explorer-deep.nightly.test.ts',
-  'test/jobs/workflows/explorer-wide.nightly.test.ts',
-  'test/jobs/workflows/structured-seeds.nightly.test.ts',
+  'packages/verify/sim/test/jobs.ci.test.ts',
+  'packages/verify/sim/test/workflows.ci.test.ts',
+  'test/jobs/workflows/explorer.test.ts',
+  'test/jobs/workflows/explorer-bugs.test.ts',
+  'test/jobs/workflows/explorer-effects.test.ts',
+  'test/replication/leaders.test.ts',
+  'test/replication/slow-links.test.ts',
 ];
 
-/** The files that draw from the seed, themselves or through a helper. `npm run test:search` runs these. */
-export function isRandomized(file) {
+/** `npm run test:search` runs the files that draw from the seed, or have a larger size. */
+export const isSearched = (file) => isRandomized(file) || uses(file, /(?<!function )\bscaled\(/);
+/** It repeats these with further seeds, until its time budget is used up. */
+export const isRepeated = (file) => isBackground(file) && isRandomized(file);
+
+const isRandomized = (file) => uses(file, /(?<!function )\btestSeeds?\(|from 'fast-check'/);
+
+/** Does the pattern occur in the file, or in a helper that it imports? */
+function uses(file, pattern) {
   const sources = new Set([path.join(root, file)]);
   for (const source of sources) {
     const text = fs.readFileSync(source, 'utf8');
-    if (/(?<!function )\btestSeeds?\(|from 'fast-check'/.test(text)) return true;
+    if (pattern.test(text)) return true;
     for (const [, name] of text.matchAll(/(?:from|import) '(\.[^']*)\.js'/g)) {
       const helper = path.resolve(path.dirname(source), `${name}.ts`);
       const isHelper = !name.includes('/src/') && !helper.endsWith('support/random.ts');
@@ -56,8 +70,9 @@ export function testFiles() {
 }
 
 /**
- * `npm test` runs the tier `quick`, .ci/run adds `ci`, and `npm run test:all` adds `nightly`. A name such as
- * `archive.nightly.test.ts` states the tier. Otherwise the folder decides, and the file runs in CI either way.
+ * `npm test` runs the tier `quick`, .ci/run adds `ci`, and `npm run test:all` adds `nightly`. Only
+ * `npm run test:search` runs the tier `search`. A name such as `archive.nightly.test.ts` states the tier.
+ * Otherwise the folder decides, and the file runs in CI either way.
  */
 export function tierOf(file) {
   const isUnitTest = isIn(file, 'packages') || isIn(file, 'test/tooling');
@@ -66,7 +81,8 @@ export function tierOf(file) {
 
 export const isLong = (file) => tierOf(file) !== 'quick';
 export const isTimed = (file) => TIMED.some((name) => isIn(file, name));
-export const isBackground = (file) => BACKGROUND.some((name) => isIn(file, name));
+export const isBackground = (file) =>
+  tierOf(file) === 'search' || BACKGROUND.some((name) => isIn(file, name));
 
 /** The time after which a file counts as hanging. It is several times what the slowest file of its kind needs. */
 export function timeoutSecondsOf(file, isFullSize) {

@@ -10,13 +10,14 @@ export const USAGE = `Usage: npm test -- [FILE or FOLDER ...] [FLAGS]
 
   npm test                    the quick tier
   npm test -- --ci            the files that .ci/run adds to it
-  npm run test:all            every file at full size
-  npm run test:search         the randomized files of all tiers, with a fresh seed
+  npm run test:all            the quick, ci and nightly tiers, with the large cases
+  npm run test:search         the explorers and all randomized files, with fresh seeds, within a time budget
   npm test -- test/jobs       the given files or folders, whatever their tier
 
   --grep PATTERN              runs only the top-level tests whose names match this regular expression
   --resume                    runs only the files that the same command has not finished in its latest run
   --failed                    runs only the files that have failed in that run
+  --minutes N                 the time budget of a search. No file starts after it. Default: 60
   --watch                     runs the files again after each change
   --fail-on-skip              a skip is a failure, unless scripts/lib/allowed-skips.mjs lists it
   --timeout SECONDS           the time limit of each file, in place of that of its tier
@@ -41,6 +42,7 @@ export function readArguments() {
   const { values: flags, positionals: names } = parse();
   for (const [name, value, min] of [
     ['--timeout', flags.timeout, 1],
+    ['--minutes', flags.minutes, 1],
     ['KVD_TEST_SEED', process.env.KVD_TEST_SEED, 0],
     ['KVD_TEST_RUNS', process.env.KVD_TEST_RUNS, 1],
   ]) {
@@ -49,6 +51,10 @@ export function readArguments() {
   }
   if (flags.grep !== undefined && flags['save-durations'])
     throw new UsageError('--save-durations needs whole files, so it cannot be combined with --grep');
+  if (flags.minutes !== undefined && !flags.search)
+    throw new UsageError(
+      '--minutes is the budget of npm run test:search. The other suites always run to their end',
+    );
   return { flags, names };
 }
 
@@ -58,6 +64,7 @@ function parse() {
       options: {
         ...Object.fromEntries(SWITCHES.map((name) => [name, { type: 'boolean' }])),
         grep: { type: 'string' },
+        minutes: { type: 'string' },
         timeout: { type: 'string' },
       },
       allowPositionals: true,

@@ -32,7 +32,9 @@ function prioritize(pid, priority) {
  * Runs a test file. Resolves with the numbers of passed, failed and skipped tests and a report.
  *
  * @param bundle the compiled file (bundle-tests.mjs)
- * @param options.isFullSize whether randomized tests use their larger size (test/support/scale.ts)
+ * @param options.isFullSize whether the large cases run (test/support/scale.ts)
+ * @param options.isSearch whether randomized tests use their larger size
+ * @param options.seed the file's KVD_TEST_SEED, or undefined for the fixed seeds
  * @param options.timeoutS the time after which the file fails
  * @param options.failOnSkip whether a skip that allowed-skips.mjs does not list is a failure
  * @param options.grep a regular expression that selects top-level tests by their names
@@ -41,7 +43,7 @@ function prioritize(pid, priority) {
 export async function runTestFile(
   file,
   bundle,
-  { priority, isFullSize, timeoutS, failOnSkip, grep, showsOutput },
+  { priority, isFullSize, isSearch, seed, timeoutS, failOnSkip, grep, showsOutput },
 ) {
   const counts = { passed: 0, failed: 0, skipped: 0 };
   const notes = [];
@@ -71,7 +73,7 @@ export async function runTestFile(
   });
 
   const startedAt = performance.now();
-  const options = { isFullSize, timeoutS, grep };
+  const options = { isFullSize, isSearch, seed, timeoutS, grep };
   const { exitCode, interrupted, isTimedOut } = await runInScratch(file, bundle, options, (child) => {
     prioritize(child.pid, priority);
     child.stdout.pipe(parser);
@@ -112,7 +114,7 @@ export async function runTestFile(
 }
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
-async function runInScratch(file, bundle, { isFullSize, timeoutS, grep }, onSpawn) {
+async function runInScratch(file, bundle, { isFullSize, isSearch, seed, timeoutS, grep }, onSpawn) {
   const scratch = new Scratch(file);
   let timer;
   let isTimedOut = false;
@@ -124,6 +126,8 @@ async function runInScratch(file, bundle, { isFullSize, timeoutS, grep }, onSpaw
         ...(isLong(file) ? {} : { NODE_EXTRA_CA_CERTS: undefined }),
         PATH: `${path.dirname(process.execPath)}${path.delimiter}${process.env.PATH}`,
         KVD_TEST_FULL: isFullSize ? '1' : undefined,
+        KVD_TEST_SEARCH: isSearch ? '1' : undefined,
+        KVD_TEST_SEED: seed,
         TAP: '1',
         TAP_GREP: grep === undefined ? undefined : `/${grep}/`,
         // tap would remove a test's folder before the teardown that stops the replica which writes there.

@@ -19,9 +19,9 @@ import { scaled } from '../support/scale.js';
 import { firstSeed } from './support/first-seed.js';
 import { type Chunks, type Deposit, deposit, HoldingLedger, Ledger } from './support/ledger.js';
 
-const SEEDS = testRuns(scaled(5, 200));
+const SEEDS = testRuns(scaled(5, 40));
 /** A run with several deployments takes as many times as long. */
-const SERIES_SEEDS = testRuns(scaled(2, 100));
+const SERIES_SEEDS = testRuns(scaled(2, 20));
 const SEEDS_PER_BUG_MAX = 200;
 
 const order = (random: () => number): number => 1 + Math.floor(random() * 9);

@@ -1,7 +1,9 @@
-/** The size of randomized tests. `npm run test:all` sets KVD_TEST_FULL=1, which selects the larger sizes. */
+/** The size of tests. The runner sets these variables. */
+
+/** True in `npm run test:all`, which adds the cases that need gigabytes or minutes. */
 export const IS_FULL_RUN = process.env.KVD_TEST_FULL === '1';
 
-/** Chooses a number of seeds, steps or faults, or a duration. */
-export function scaled(normal: number, full: number): number {
-  return IS_FULL_RUN ? full : normal;
+/** Chooses a number of seeds, steps or faults, or a duration. `npm run test:search` runs the file, with the larger one. */
+export function scaled(normal: number, inSearch: number): number {
+  return process.env.KVD_TEST_SEARCH === '1' ? inSearch : normal;
 }

@@ -143,6 +143,7 @@ test('a wrong argument is explained without a stack trace, and nothing runs', as
   for (const [args, env, message] of [
     [['--bail'], {}, /Unknown option '--bail'/],
     [['--timeout', 'abc'], {}, /--timeout must be a whole number/],
+    [['--minutes', '5'], {}, /budget of npm run test:search/],
     [['--grep', '('], {}, /Invalid regular expression/],
     [[], { KVD_TEST_RUNS: '1k' }, /KVD_TEST_RUNS must be a whole number/],
   ] as const) {
@@ -185,6 +186,41 @@ test('seeds are fixed, except in a search, whose seed reproduces its failures', 
   const [, KVD_TEST_SEED] = /What failed:.*KVD_TEST_SEED=(\d+)/s.exec(search.stdout) ?? [];
   t.equal(drawn(checkout.run(['test/drawing.test.ts'], { KVD_TEST_SEED })), drawn(search));
   t.match(checkout.run(['--ci'], { KVD_TEST_SEED: 'x' }), { status: 1, stdout: /must be a whole number/ });
+});
+
+test('only a search runs the search tier, and repeats a file with further seeds until it fails', async (t) => {
+  const failsInThirdRun = `import fs from 'node:fs';
+    import { testSeed } from './support/random.js';
+    import { scaled } from './support/scale.js';
+    fs.appendFileSync('seeds', testSeed() + ' ');
+    console.log('size', scaled(1, 2));
+    console.log(fs.readFileSync('seeds', 'utf8').split(' ').length > 3 ? 'not ok 1' : 'ok 1');
+    console.log('1..1');`;
+  const checkout = new Checkout(t, { a: PASSES, 'b.search': failsInThirdRun });
+  const seeds = (): string[] => fs.readFileSync(checkout.at('seeds'), 'utf8').trim().split(' ');
+  t.equal(checkout.run(['--all']).ran, 'a');
+
+  const search = checkout.run(['--search']);
+  t.match(search, { status: 1, total: '2 passed, 1 failed', stdout: /size 2/ });
+  t.equal(new Set(seeds()).size, 3);
+  t.match(search.stdout, `with KVD_TEST_SEED=${seeds()[2]}`);
+  checkout.run(['--search', '--failed']);
+  t.strictSame(seeds().slice(3), [seeds()[2]], 'the failure is repeated with its own seed');
+});
+
+test('a search starts no file after its budget has ended', async (t) => {
+  const checkout = new Checkout(t, {
+    'a.search': `import { testSeed } from './support/random.js'; testSeed(); ${PASSES}`,
+  });
+  // For the runner, a minute passes once the file has a result.
+  checkout.write(
+    'clock.mjs',
+    `import fs from 'node:fs';
+     const record = 'test/.results/search.jsonl';
+     performance.now = () => (fs.existsSync(record) && fs.readFileSync(record, 'utf8').includes('task') ? 60_000 : 0);`,
+  );
+  const search = checkout.run(['--search', '--minutes', '1'], { NODE_OPTIONS: '--import ./clock.mjs' });
+  t.has(search, { status: 0, ran: 'a.search' });
 });
 
 test('--watch runs the tests again after a change', async (t) => {

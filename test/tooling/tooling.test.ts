@@ -347,7 +347,7 @@ test('the lists of the runner name only tests that exist, and CI runs tests of e
   );
   const files: string[] = testFiles();
   const foldersOf = (some: string[]) => new Set(some.map((file) => path.dirname(file)));
-  t.strictSame(foldersOf(files.filter((file) => tierOf(file) !== 'nightly')), foldersOf(files));
+  t.strictSame(foldersOf(files.filter((file) => ['quick', 'ci'].includes(tierOf(file)))), foldersOf(files));
 });
 
 test('the Docker image ships the version of Node.js that the package requires', async (t) => {

@@ -1,6 +1,6 @@
 /**
  * Generated structured handlers keep their contract, wherever they are interrupted (docs/internals/WORKFLOWS.md, "Tests"). This file
- * has a few seeds and the planted bugs. structured-seeds.nightly.test.ts has many more seeds.
+ * has a few seeds and the planted bugs. structured-seeds.search.test.ts has many more seeds.
  */
 import t from 'tap';
 import { REPLAY_BUGS } from './support/planted-bugs.js';

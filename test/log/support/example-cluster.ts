@@ -11,12 +11,21 @@ import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
 import { jsonLines, kvctlBin, root, runProgram } from '../../support/cluster.js';
 import { peersOf, until } from '../../support/kvd-process.js';
+import { sharedBuild } from '../../support/shared-build.js';
 import { call } from './admin.js';
 
 /** Returns a project that has kvd installed, with the examples and the programs of this folder. */
 export function installProject(t: Test): string {
   const project = mkdtempSync(path.join(tmpdir(), 'kvd-log-project-'));
   t.teardown(() => rmSync(project, { recursive: true, force: true }));
+  cpSync(sharedBuild('project', packAndInstall), project, { recursive: true, verbatimSymlinks: true });
+  cpSync(path.join(project, 'node_modules/kvd/docs/examples'), project, { recursive: true });
+  for (const name of ['guest.mjs', 'large-machine.mjs', 'simulate-inventory.mjs', 'paying-client.mjs'])
+    cpSync(path.join(import.meta.dirname, name), path.join(project, name));
+  return project;
+}
+
+function packAndInstall(project: string): void {
   execFileSync('npm', ['run', '--silent', 'pack', '--', '--out', project], { cwd: root, stdio: 'pipe' });
   const archive = readdirSync(project).find((name) => /^kvd-\d/.test(name));
   writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
@@ -24,10 +33,6 @@ export function installProject(t: Test): string {
     cwd: project,
     stdio: 'pipe',
   });
-  cpSync(path.join(project, 'node_modules/kvd/docs/examples'), project, { recursive: true });
-  for (const name of ['guest.mjs', 'large-machine.mjs', 'simulate-inventory.mjs', 'paying-client.mjs'])
-    cpSync(path.join(import.meta.dirname, name), path.join(project, name));
-  return project;
 }
 
 const INITIAL_MEMBERS = 3;

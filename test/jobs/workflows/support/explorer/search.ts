@@ -22,13 +22,24 @@ export interface Finding extends TrialResult {
 /** Yields for every trial, with undefined if it has kept the rules. */
 export type Search = AsyncGenerator<Finding | undefined>;
 
+/** One of `count` parts of a scope, of similar size. Together they have all its schedules. */
+export interface Shard {
+  readonly index: number;
+  readonly count: number;
+}
+
+const WHOLE: Shard = { index: 0, count: 1 };
+
 /** The choice to make at each position that deviates. */
 type Schedule = ReadonlyMap<number, number>;
 
-export async function* searchAll(deployment: Deployment, { programs, bounds }: Scope): Search {
+export async function* searchAll(deployment: Deployment, { programs, bounds }: Scope, shard = WHOLE): Search {
   for (const program of programs)
-    yield* searchSchedules(describeProgram(program), bounds, (choose) =>
-      runTrial(deployment, program, choose),
+    yield* searchSchedules(
+      describeProgram(program),
+      bounds,
+      (choose) => runTrial(deployment, program, choose),
+      shard,
     );
 }
 
@@ -37,6 +48,7 @@ export async function* searchSchedules(
   program: string,
   bounds: Bounds,
   run: (choose: Chooser) => Promise<TrialResult>,
+  shard = WHOLE,
 ): Search {
   const stack: { readonly schedule: Schedule; readonly left: Bounds }[] = [
     { schedule: new Map(), left: bounds },
@@ -54,6 +66,9 @@ export async function* searchSchedules(
       return schedule.get(position) ?? 0;
     };
     yield findingOf(program, await run(choose));
+    // After the default schedule, the stack has every first deviation. They are dealt out to the shards.
+    if (schedule.size === 0)
+      stack.push(...stack.splice(0).filter((_, number) => number % shard.count === shard.index));
   }
 }
 

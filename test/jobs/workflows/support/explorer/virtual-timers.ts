@@ -1,7 +1,8 @@
 /**
- * Takes the client's timers off the real clock, so that no schedule depends on the speed of the CPU. A short timer fires when all clients
+ * Takes the client's timers and clocks off real time, so that no schedule depends on the speed of the CPU. A short timer fires when all clients
  * are waiting for the explorer, and a long one never does.
  */
+import os from 'node:os';
 import timers from 'node:timers';
 import { captureTimers } from '../../../../../packages/common/socket/src/timers.js';
 
@@ -33,6 +34,13 @@ Object.assign(timers, {
 });
 captureTimers();
 Object.assign(timers, { setTimeout, clearTimeout, setInterval });
+
+// Clocks almost stand still, so that no hold-down, cached handler or lease expires. Only a timeout of 0 passes.
+let nowMs = performance.now();
+const uptime = os.uptime();
+performance.now = () => (nowMs += 1e-6);
+os.uptime = () => uptime;
+AbortSignal.timeout = () => new AbortController().signal;
 
 /** Fires the oldest short timer. Returns false if there is none. */
 export function fireShortTimer(): boolean {

@@ -1,6 +1,6 @@
 /** The handlers that the explorer runs against an outside system, and what may happen to each. */
 import type { Deployment } from '../deployment.js';
-import { type Bounds, type Search, searchSchedules } from '../search.js';
+import { type Bounds, type Search, searchSchedules, type Shard } from '../search.js';
 import { EffectTrial, type Intervention } from './effect-trial.js';
 import {
   added,
@@ -144,11 +144,13 @@ export function searchEffects(
   deployment: Deployment,
   { name, handler, interventions, bounds, attempts = 5, declares = true }: EffectScope,
   more: Partial<Bounds> = {},
+  shard?: Shard,
 ): Search {
   const sum = (kind: keyof Bounds): number => bounds[kind] + (more[kind] ?? 0);
   return searchSchedules(
     name,
     { intervention: sum('intervention'), failure: sum('failure'), order: sum('order'), total: sum('total') },
     (choose) => new EffectTrial(deployment, interventions, declares).run(handler, attempts, choose),
+    shard,
   );
 }

@@ -1,10 +1,10 @@
 /** The scopes of explorer-effects.test.ts, with one more failure or another order. */
 import { EFFECT_SCOPES, searchEffects } from './support/explorer/effects/effect-scopes.js';
-import { testSearch } from './support/explorer/scopes.js';
+import { testShards } from './support/explorer/shards.js';
 
 for (const scope of EFFECT_SCOPES)
-  testSearch(
+  testShards(
     scope.name,
-    (deployment) => searchEffects(deployment, scope, { failure: 1, order: 1, total: 1 }),
+    (deployment, shard) => searchEffects(deployment, scope, { failure: 1, order: 1, total: 1 }, shard),
     true,
   );
