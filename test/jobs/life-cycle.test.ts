@@ -3,42 +3,38 @@
  * connect to a follower. Those about time use a cluster with a manual clock. A link names the report about another queue
  * whose scenario a test repeats.
  */
-import { spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { createInterface } from 'node:readline';
-import { connect, type Job, type JobState, type JobView, type KvdClient, op, type Queue } from '@kvd/client';
+import { connect, type Job, type KvdClient, op, type Queue } from '@kvd/client';
 import { CLUSTER_VERSION, type TxnOperation } from '@kvd/store-protocol';
 import { startCluster as startTestCluster } from '@kvd/test';
-import t, { type Test } from 'tap';
+import t from 'tap';
 import { RoundTripCounter } from '../benchmarks/support/round-trip-counter.js';
-import { jsonLines, kvctlBin, root, runProgram, startCluster } from '../support/cluster.js';
+import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { PREVIOUS_RELEASE, releasedClient } from '../support/released.js';
+import {
+  cluster,
+  DEADLINE,
+  errorOf,
+  follower,
+  hang,
+  HOUR_MS,
+  kv,
+  reaches,
+  runUntilCrash,
+  work,
+  workflow,
+} from './support/life-cycle.js';
 
-t.setTimeout(600_000);
-
-const HOUR_MS = 3_600_000;
-const DEADLINE = { timeoutMs: 60_000 };
 const CANCELED = { code: 'KVD_JOB_FAILED', message: /cancel/ };
 const CONDITION_FALSE = { code: 'KVD_CONDITION_FALSE' };
 
-const previousClient = await releasedClient(PREVIOUS_RELEASE);
-
-const cluster = await startCluster({ replicas: 3 });
-const follower = cluster.address(((await cluster.leader()) % 3) + 1);
-const kv = await cluster.connect(follower);
 const manualCluster = await startTestCluster({ manualClock: true, ...DEADLINE });
 const manual = await manualCluster.connect(DEADLINE);
 t.teardown(async () => {
-  await Promise.all([kv.close(), manual.close()]);
-  await Promise.all([cluster.close(), manualCluster.stop()]);
+  await manual.close();
+  await manualCluster.stop();
 });
-await until(
-  async () => (await cluster.statuses()).every(({ level }) => level === CLUSTER_VERSION),
-  'the cluster version',
-);
 
 const advance = (ms: number) => manualCluster.advance(ms, { handlerWaitMs: 0 });
 const commit = (client: KvdClient, ...operations: readonly TxnOperation[]) =>
@@ -46,45 +42,10 @@ const commit = (client: KvdClient, ...operations: readonly TxnOperation[]) =>
     .txn()
     .then(...operations)
     .commit();
-const hang = (job: Job) => once(job.signal, 'abort');
+
 const fail = (): never => {
   throw new Error('out of paper');
 };
-
-/** Starts a worker that ends with the test. `failures` lists the jobs for which it has called `onFailed`. */
-function work(
-  t: Test,
-  queue: Queue,
-  handler: (job: Job) => unknown,
-  concurrency = 1,
-  method: 'work' | 'workflow' = 'work',
-) {
-  const failures: string[] = [];
-  const onFailed = ({ id }: Job, error: unknown) => failures.push(`${id}: ${(error as Error).message}`);
-  const worker = queue[method](handler, { concurrency, ttlMs: HOUR_MS, onFailed });
-  t.teardown(() => worker.close({ timeoutMs: 1 }));
-  return { worker, failures };
-}
-
-const workflow = (t: Test, queue: Queue, handler: (job: Job) => unknown, concurrency = 1) =>
-  work(t, queue, handler, concurrency, 'workflow');
-
-async function reaches(queue: Queue, id: string, state: JobState): Promise<JobView> {
-  let view: JobView | undefined;
-  const isThere = async (): Promise<boolean> => {
-    view = await queue.get(id);
-    return view?.state === state;
-  };
-  await until(isThere, `${id} to be ${state}`, () => JSON.stringify(view));
-  return view as JobView;
-}
-
-async function errorOf(queue: Queue, id: string): Promise<string> {
-  return queue.result(id, DEADLINE).then(
-    () => 'no error',
-    (error: Error & { code: string }) => `${error.code} ${error.message}`,
-  );
-}
 
 /** The kinds of key, such as `job` or `step`, in which a job of the queue is still stored. */
 async function leftovers(client: KvdClient, { name }: Queue): Promise<string[]> {
@@ -97,33 +58,6 @@ async function post(endpoint: string, route: string, body?: string) {
   const init = { method: 'POST', body: body ?? null, headers: { 'content-type': 'application/json' } };
   const response = await fetch(`http://${endpoint}/v1/queues/${route}`, init);
   return { status: response.status, json: JSON.parse((await response.text()) || '{}') as { claim?: string } };
-}
-
-/** Runs poisoned-worker.mjs until it dies, and then ends its leases so that the test need not wait for their TTL. */
-async function runUntilCrash(
-  t: Test,
-  client: KvdClient,
-  endpoint: string,
-  queues: string[],
-  runs: string[] = [],
-) {
-  const script = path.join(root, 'test/jobs/support/poisoned-worker.mjs');
-  const child = spawn(process.execPath, [script, endpoint, ...queues], {
-    stdio: ['ignore', 'pipe', 'ignore'],
-    timeout: 60_000,
-  });
-  t.teardown(() => child.kill('SIGKILL'));
-  createInterface(child.stdout).on('line', (line) => runs.push(line));
-  await once(child, 'close');
-  for (const name of queues) {
-    const areGone = async (): Promise<boolean> => {
-      const workers = await client.list({ prefix: `kvd/queue/${name}/worker/` });
-      for (const { key, lease } of workers)
-        if (await client.get(key.replace('/worker/', '/offline/'))) await client.lease.revoke(lease);
-      return workers.length === 0;
-    };
-    await until(areGone, `the workers of ${name} to be gone`);
-  }
 }
 
 t.test(
@@ -279,110 +213,6 @@ t.test('a job with keepMs continues as a successor with the same id', async (t) 
   );
   await queue.add(1, { id: 'ann' });
   t.equal(await queue.result('ann', DEADLINE), 'year 3');
-});
-
-t.test('a handler that crashes its process at once is found, and counts its attempts', async (t) => {
-  const queue = kv.queue('synchronous');
-  await queue.add('poison', { id: 'bad', attempts: 3 });
-  const runs: string[] = [];
-  for (let crash = 0; crash < 3; crash += 1) await runUntilCrash(t, kv, follower, [queue.name], runs);
-  t.strictSame(runs, ['bad 1', 'bad 2', 'bad 3']);
-  t.match(await queue.get('bad'), { state: 'failed', attempt: 3, error: /crashed/ });
-});
-
-// https://github.com/taskforcesh/bullmq/issues/3282
-for (const [version, open] of Object.entries({ current: connect, previous: previousClient.connect })) {
-  t.test(
-    `a job that has crashed out fails without a worker, and ${version} workers report it once`,
-    async (t) => {
-      const name = `crashed-${version}`;
-      await kv.queue(name).add('poison', { id: 'bad', attempts: 1 });
-      await runUntilCrash(t, kv, follower, [name]);
-      t.match(await kv.queue(name).get('bad'), { state: 'failed', error: /crashed/ });
-      t.match(await errorOf(kv.queue(name), 'bad'), /^KVD_JOB_FAILED .*crashed/);
-
-      const client = await open({ endpoints: follower, ...DEADLINE });
-      t.teardown(() => client.close());
-      const queue = client.queue(name);
-      const runs: string[] = [];
-      const start = () => work(t, queue, ({ id }) => runs.push(id));
-      const workers = [start(), start(), start()];
-      await until(() => workers.some(({ failures }) => failures.length > 0), 'onFailed');
-      await Promise.all(workers.map(({ worker }) => worker.close()));
-      const last = start();
-      await queue.result((await queue.add(null, { id: 'next' })).id, DEADLINE);
-      await last.worker.close();
-      t.match(
-        [...workers, last].flatMap(({ failures }) => failures).join('\n'),
-        /^bad: [^\n]*crashed[^\n]*$/,
-      );
-      t.strictSame(runs, ['next']);
-      t.match(await queue.get('bad'), { state: 'failed' });
-    },
-  );
-}
-
-// https://github.com/OptimalBits/bull/issues/2188
-t.test('a suspect that waits for an idle worker does not hold back the jobs behind it', async (t) => {
-  const queue = kv.queue('suspect');
-  await queue.add('poison', { id: 'suspect', attempts: 2 });
-  await runUntilCrash(t, kv, follower, [queue.name]);
-  await queue.pause();
-  for (const id of ['long 1', 'long 2']) await queue.add('long', { id, priority: 1 });
-  for (let i = 0; i < 2; i += 1) work(t, queue, (job) => (job.data === 'long' ? hang(job) : 'done'), 2);
-  await until(async () => (await kv.count({ prefix: 'kvd/queue/suspect/worker/' })) === 2, 'two workers');
-  await queue.resume();
-  t.equal(await queue.result((await queue.add('short')).id, DEADLINE), 'done');
-  t.match(await queue.get('suspect'), { state: 'waiting' });
-  await queue.cancel('long 1');
-  await queue.cancel('long 2');
-  t.equal(await queue.result('suspect', DEADLINE), 'done');
-});
-
-t.test('a worker warns that a suspect needs a second worker for the job that it awaits', async (t) => {
-  const queue = kv.queue('awaiting-suspect');
-  await queue.add('poison', { id: 'suspect', attempts: 2 });
-  await runUntilCrash(t, kv, follower, [queue.name]);
-  const warnings: string[] = [];
-  const onWarning = ({ message }: Error): number => warnings.push(message);
-  process.on('warning', onWarning);
-  t.teardown(() => process.off('warning', onWarning));
-  work(
-    t,
-    queue,
-    async (job) => (job.id === 'suspect' ? queue.result((await queue.add('other')).id) : 'done'),
-    2,
-  );
-  await until(async () => warnings.some((each) => /'suspect'.*second worker/.test(each)), 'the warning');
-  work(t, queue, () => 'done', 1);
-  t.equal(await queue.result('suspect', DEADLINE), 'done');
-});
-
-t.test('a suspect that has run until it was suspended resumes beside other jobs', async (t) => {
-  const queue = kv.queue('resumed');
-  await queue.add('poison', { id: 'workflow', attempts: 2 });
-  await runUntilCrash(t, kv, follower, [queue.name]);
-  workflow(t, queue, (job) => (job.id === 'long' ? hang(job) : job.waitFor('go')), 10);
-  await reaches(queue, 'workflow', 'suspended');
-  await queue.add(null, { id: 'long' });
-  await reaches(queue, 'long', 'running');
-  await queue.signal('workflow', 'go', 'gone');
-  t.equal(await queue.result('workflow', DEADLINE), 'gone');
-});
-
-t.test('a poison job does not fail a job with one attempt in another queue of its process', async (t) => {
-  const [pictures, mails] = [kv.queue('pictures'), kv.queue('mails', { keepMs: HOUR_MS })];
-  const runs: string[] = [];
-  await mails.add(null, { id: 'mail', attempts: 1 });
-  const crashed = runUntilCrash(t, kv, follower, ['pictures', 'mails'], runs);
-  await until(() => runs.includes('mail 1'), 'the mail to start');
-  await pictures.add('poison', { id: 'bad' });
-  await crashed;
-  while ((await pictures.get('bad'))?.state !== 'failed' && runs.length < 20)
-    await runUntilCrash(t, kv, follower, ['pictures', 'mails'], runs);
-  t.match(await pictures.get('bad'), { state: 'failed' });
-  work(t, mails, () => 'done');
-  t.equal(await mails.result('mail', DEADLINE), 'done', runs.join(', '));
 });
 
 t.test('add() to result() takes two commits in a row', async (t) => {

@@ -10,6 +10,9 @@ export interface Case {
   run(t: Test): Promise<void>;
 }
 
+/** The cases of each row, given its figures. */
+export type CasesOfRows = Readonly<Record<string, (...figures: number[]) => Case | readonly Case[]>>;
+
 /** Matches the code and the message of an error. */
 type Refusal = RegExp;
 type Attempt = (size: number) => unknown;

@@ -1,26 +1,15 @@
-/**
- * The effects of commands on the state machine: revisions, sessions, idempotency keys, ranges, scans, flushes and
- * hashes.
- */
+/** The state machine as a whole: revisions, flushes, hashes, failing disks, and the slots that it must not apply. */
 import type { Configuration, Value } from '@kvd/paxos';
 import {
   type Command,
   type CommandResult,
   encodeCommand,
-  type Entry,
-  IDEMPOTENCY_TTL_MS,
   NO_ORIGIN,
-  PAGE_BYTES_MAX,
-  type ScanPage,
-  SESSION_IN_FLIGHT_MAX,
-  SESSION_TTL_MS,
   type TxnCommand,
 } from '@kvd/store-protocol';
 import { encodeBatch, NO_LEADER, type SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { MemoryContent, MemoryStore, scheduleMicrotask } from '@kvd/storage';
-import { DELETE_RANGE_KEYS_MAX } from '../../src/kv/delete-ranges.js';
-import { ACTIVITY_GRANULARITY_MS } from '../../src/session/session-table.js';
 import { createMemoryState } from '../../src/memory-state.js';
 import { KvState } from '../../src/kv-state.js';
 import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
@@ -37,7 +26,6 @@ import {
   install,
   keyed,
   put,
-  putAll,
   randomFrom,
   readSnapshot,
   run,
@@ -48,6 +36,7 @@ import {
 import { scaled } from '../../../../../test/support/scale.js';
 import assert from 'node:assert/strict';
 import { testSeed } from '../../../../../test/support/random.js';
+import { keysOf, openSession } from '../kv-state-fixture.js';
 
 /** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {
@@ -57,15 +46,6 @@ const OPTIONS = {
   spanRevisions: 32,
   versionLayout: 'spans',
 } as const;
-
-async function openSession(state: KvState, clusterMs = 0): Promise<number> {
-  const result = await one(state, { type: 'open-session' }, clusterMs);
-  if (result.type !== 'session') throw new Error('no session');
-  return result.session;
-}
-
-const keysOf = (entries: readonly { readonly key: Uint8Array }[]): string[] =>
-  entries.map(({ key }) => text(key));
 
 for (const kind of KINDS) {
   test(`puts and deletes update revisions and versions, and a delete reports its key count, on ${kind}`, async (t) => {
@@ -206,360 +186,6 @@ for (const kind of KINDS) {
     });
   });
 }
-
-test('a key that is put again after a large deletion appears once in a scan', async (t) => {
-  const state = smallState();
-  const name = (i: number): string => `k${String(i).padStart(3, '0')}`;
-  const puts = Array.from({ length: 300 }, (_, i) => put(name(i), '1'));
-  await run(state, puts);
-  t.equal((await scanAll(state)).length, 300);
-  for (const again of [name(0), name(299)]) {
-    await run(state, [...puts, delRange('k', 'l'), put(again, '2')]);
-    t.same(keysOf(await scanAll(state)), [again]);
-    t.equal((await scanPage(state, { countOnly: true })).count, 1);
-    t.same(keysOf(await scanAll(state, { reverse: true })), [again]);
-  }
-});
-
-test('a session expires by cluster time and never early, also after a reload', async (t) => {
-  const state = smallState();
-  const idle = await openSession(state, 1_000);
-  const busy = await openSession(state, 1_000);
-  t.same(await one(state, { type: 'keep-alive', session: busy }, SESSION_TTL_MS), { type: 'done' });
-  await flush(state);
-  await call<void>((done) => state.reload(done));
-  t.same(await one(state, { type: 'keep-alive', session: busy }, 1_000 + SESSION_TTL_MS), { type: 'done' });
-  t.same(
-    await one(
-      state,
-      put('a', '1', { session: idle, sequence: 1, lowestUnanswered: 1 }),
-      900 + SESSION_TTL_MS,
-    ),
-    {
-      type: 'put',
-      revision: 1,
-    },
-  );
-  t.equal(state.clusterMs, 1_000 + SESSION_TTL_MS, 'cluster time does not go back');
-  const later = 1_000 + 2 * SESSION_TTL_MS + ACTIVITY_GRANULARITY_MS;
-  t.match(await one(state, { type: 'keep-alive', session: idle }, later), { code: 'KVD_SESSION_EXPIRED' });
-  t.match(await one(state, { type: 'keep-alive', session: busy }, later), { code: 'KVD_SESSION_EXPIRED' });
-});
-
-test('a session that acknowledges no results is rejected before it exhausts memory', async (t) => {
-  const state = smallState();
-  const session = await openSession(state);
-  for (let first = 1; first <= SESSION_IN_FLIGHT_MAX; first += 4096) {
-    const commands = Array.from({ length: 4096 }, (_, i) =>
-      put('k', 'v', { session, sequence: first + i, lowestUnanswered: 1 }),
-    );
-    await run(state, commands);
-  }
-  const sequence = SESSION_IN_FLIGHT_MAX + 1;
-  t.match(await one(state, put('k', 'v', { session, sequence, lowestUnanswered: 1 })), {
-    code: 'KVD_OVERLOADED',
-  });
-  t.match(await one(state, put('k', 'v', { session, sequence, lowestUnanswered: sequence })), {
-    type: 'put',
-  });
-});
-
-test('large unacknowledged results cause backpressure only for the client that owns them', async (t) => {
-  const state = smallState();
-  const [idle, other] = [await openSession(state), await openSession(state)];
-  await run(state, [{ ...put('large', ''), value: Buffer.alloc(60_000) } as Command]);
-  const readAndPut = (session: number, sequence: number, lowestUnanswered = 1): Command => ({
-    type: 'txn',
-    origin: { session, sequence, lowestUnanswered },
-    compares: [],
-    success: [
-      { type: 'get', key: bytes('large') },
-      { type: 'put', key: bytes('a'), value: bytes(`${sequence}`), lease: 0 },
-    ],
-    failure: [],
-  });
-  let sequence = 0;
-  let last: CommandResult;
-  do last = await one(state, readAndPut(idle, ++sequence));
-  while (last.type === 'txn');
-  t.match(last, { code: 'KVD_OVERLOADED' });
-  t.ok(sequence > 500, `${sequence} large results`);
-  t.match(await one(state, put('b', '1', { session: idle, sequence, lowestUnanswered: 1 })), { type: 'put' });
-  t.match(await one(state, put('b', '1', { session: other, sequence: 1, lowestUnanswered: 1 })), {
-    type: 'put',
-  });
-  t.match(await one(state, readAndPut(other, 2)), { type: 'txn' });
-  await flush(state);
-  await call<void>((done) => state.reload(done));
-  t.match(
-    await one(state, readAndPut(idle, sequence + 1)),
-    { code: 'KVD_OVERLOADED' },
-    'also after a reload',
-  );
-  t.match(
-    await one(state, readAndPut(idle, 1)),
-    { type: 'txn', revision: 2 },
-    'an applied command gets its stored answer',
-  );
-  const origin = { session: idle, sequence: sequence + 1, lowestUnanswered: 10 };
-  const nothing: Command = { type: 'txn', origin, compares: [], success: [], failure: [] };
-  t.match(await one(state, nothing), { type: 'txn', results: [] }, 'some are acknowledged');
-  t.match(await one(state, readAndPut(idle, sequence + 1)), { type: 'txn', results: [{}, {}] });
-});
-
-test('an Idempotency-Key returns the same result on retry, conflicts for another command, and is reusable after its TTL', async (t) => {
-  const state = smallState();
-  t.same(await one(state, keyed('order 1', put('a', '1')), 5), { type: 'put', revision: 1 });
-  await flush(state);
-  await call<void>((done) => state.reload(done));
-  t.same(await one(state, keyed('order 1', put('a', '1')), 6), { type: 'put', revision: 1 });
-  t.match(await one(state, keyed('order 1', put('a', '2')), 7), { code: 'KVD_IDEMPOTENCY_CONFLICT' });
-  t.same(await one(state, keyed('order 1', put('a', '1')), 4 + IDEMPOTENCY_TTL_MS), {
-    type: 'put',
-    revision: 1,
-  });
-  t.same(await one(state, keyed('order 1', put('a', '1')), 5 + IDEMPOTENCY_TTL_MS), {
-    type: 'put',
-    revision: 2,
-  });
-  await flush(state);
-  await call<void>((done) => state.scrub(done));
-});
-
-test('a full table of Idempotency-Keys can be reloaded', async (t) => {
-  const state = smallState();
-  const value = Buffer.alloc(64 * 1024 - 1_000);
-  await run(state, [{ ...put('large', ''), value } as Command]);
-  await one(state, keyed('zz, which is read last', put('a', '1')));
-  const read = { type: 'get', key: bytes('large') } as const;
-  const origin = { session: 0, sequence: 0, lowestUnanswered: 0 };
-  const txn: Command = { type: 'txn', origin, compares: [], success: [read], failure: [] };
-  let kept = 0;
-  for (;;) {
-    const results = await run(
-      state,
-      Array.from({ length: 64 }, (_, i) => keyed(`key ${kept + i}`, txn)),
-    );
-    kept += results.filter(({ type }) => type === 'txn').length;
-    const refused = results.find(({ type }) => type === 'error');
-    if (refused === undefined) continue;
-    t.match(refused, { code: 'KVD_OVERLOADED' });
-    break;
-  }
-  t.ok(kept > 1_000, `${kept} large results`);
-  await flush(state);
-  await call<void>((done) => state.scrub(done));
-  const before = state.contentHash;
-  await call<void>((done) => state.reload(done));
-  t.equal(state.contentHash, before);
-  t.match(await one(state, keyed('one more', txn)), { code: 'KVD_OVERLOADED' });
-  t.match(
-    await one(state, keyed('one more', put('b', '1'))),
-    { type: 'put' },
-    'small results still have room',
-  );
-});
-
-test('one large session result cannot exhaust memory by being stored under many Idempotency-Keys', async (t) => {
-  const state = smallState();
-  const session = await openSession(state);
-  await run(state, [{ ...put('large', ''), value: Buffer.alloc(60_000) } as Command]);
-  const txn: Command = {
-    type: 'txn',
-    origin: { session, sequence: 1, lowestUnanswered: 1 },
-    compares: [],
-    success: [
-      { type: 'get', key: bytes('large') },
-      { type: 'put', key: bytes('a'), value: bytes('1'), lease: 0 },
-    ],
-    failure: [],
-  };
-  const about = (key: string): Command => ({ type: 'keyed-outcome', idempotencyKey: bytes(key) });
-  const first = await one(state, keyed('0', txn));
-  t.match(first, { type: 'txn', revision: 2 });
-  for (let i = 1; i <= 1_200; i += 1) await one(state, keyed(`${i}`, txn));
-  t.match(await one(state, about('1000')), { outcome: { status: 'applied' } });
-  t.match(await one(state, about('1200')), { outcome: { status: 'never' } }, 'no room to keep it');
-  t.same(await one(state, keyed('1201', txn)), first, 'but the session has the result');
-});
-
-test('an outcome query with an Idempotency-Key is rejected', async (t) => {
-  const state = smallState();
-  await one(state, keyed('done', put('a', '1')));
-  const about = (key: string): Command => ({ type: 'keyed-outcome', idempotencyKey: bytes(key) });
-  for (const inner of [about('mine'), about('done'), { type: 'outcome', session: 1, sequence: 1 } as const]) {
-    t.match(await one(state, keyed('mine', inner)), { type: 'error', code: 'KVD_BAD_REQUEST' });
-    const noted = { type: 'noted', principal: 'p', reason: '', command: encodeCommand(inner) } as const;
-    t.match(await one(state, keyed('mine', noted)), { type: 'error', code: 'KVD_BAD_REQUEST' });
-  }
-  t.match(await one(state, about('done')), { type: 'outcome', outcome: { status: 'applied' } });
-  t.match(await one(state, about('mine')), { type: 'outcome', outcome: { status: 'never' } });
-  t.match(await one(state, keyed('mine', put('b', '1'))), { code: 'KVD_FENCED' });
-  await flush(state);
-  await call<void>((done) => state.scrub(done));
-  const before = state.contentHash;
-  await call<void>((done) => state.reload(done));
-  t.equal(state.contentHash, before);
-});
-
-test('a retried range deletion gets its stored result, even in a batch with too many other range deletions', async (t) => {
-  const state = smallState();
-  const session = await openSession(state);
-  await one(state, put('x1', ''));
-  const retried = delRange('x', 'y', { session, sequence: 1, lowestUnanswered: 1 });
-  const first = await one(state, retried);
-  const others = Array.from({ length: 20 }, (_, i) =>
-    delRange('x', 'y', { session, sequence: 2 + i, lowestUnanswered: 1 }),
-  );
-  const results = await run(state, [...others, retried]);
-  t.match(results[19], { code: 'KVD_OVERLOADED' }, 'as a first attempt it is refused');
-  t.same(results[20], first);
-});
-
-test('a transaction stops reading when its results become too large', async (t) => {
-  const state = smallState();
-  await run(state, [{ ...put('large', ''), value: Buffer.alloc(1024 * 1024) } as Command]);
-  const get = { type: 'get', key: bytes('large') } as const;
-  const never = { type: 'add', key: bytes('large'), delta: 1n } as const;
-  const origin = { session: 0, sequence: 0, lowestUnanswered: 0 };
-  const txn = { type: 'txn', origin, compares: [], failure: [] } as const;
-  t.match(await one(state, { ...txn, success: Array(1000).fill(get) }), { code: 'KVD_TOO_LARGE' });
-  t.match(
-    await one(state, { ...txn, success: [get, never] }),
-    { code: 'KVD_TOO_LARGE' },
-    'later operations read nothing',
-  );
-});
-
-test('an error is not stored under an Idempotency-Key, so the key can be used for another attempt', async (t) => {
-  const state = smallState();
-  const command = put('a', '1', { session: 77, sequence: 1, lowestUnanswered: 1 });
-  t.match(await one(state, keyed('k', command)), { code: 'KVD_SESSION_EXPIRED' });
-  t.same(await one(state, keyed('k', put('a', '1'))), { type: 'put', revision: 1 });
-});
-
-test('a range deletion sees the effects of earlier commands in its batch, and keys in memory and on disk', async (t) => {
-  const state = smallState();
-  await run(state, [put('a1', ''), put('a2', ''), put('a3', ''), put('b', '')]);
-  await flush(state);
-  await run(state, [put('a4', ''), del('a1')]);
-  state.captureSnapshot();
-  await run(state, [put('a5', ''), del('a4')]);
-  const results = await run(state, [
-    put('a6', ''),
-    del('a2'),
-    delRange('a', 'b'),
-    put('a7', ''),
-    delRange('a', 'b'),
-  ]);
-  t.same(results[2], { type: 'deleted', revision: 11, deleted: 3 }, 'a3, a5 and a6');
-  t.same(results[4], { type: 'deleted', revision: 13, deleted: 1 }, 'a7');
-  t.same(keysOf(await scanAll(state)), ['b']);
-  t.same(await one(state, delRange('x', '')), { type: 'deleted', revision: 13, deleted: 0 });
-  t.same(await one(state, delRange('b', 'a')), { type: 'deleted', revision: 13, deleted: 0 });
-});
-
-test('a range deletion is complete even if a flush finishes between prepare and apply', async (t) => {
-  const state = smallState();
-  await run(state, [put('a', ''), put('b', '')]);
-  state.captureSnapshot();
-  await run(state, [put('c', '')]);
-  const value = batch([delRange('', '')]);
-  await call<void>((done) => t.equal(state.prepare(value, done), false));
-  await call<void>((done) => state.persistSnapshot(done));
-  await flush(state);
-  t.same(state.apply(state.appliedThrough + 1, value), [{ type: 'deleted', revision: 4, deleted: 3 }]);
-  t.same(await scanAll(state), []);
-});
-
-test('a range with too many keys is refused, and nothing in it is deleted', async (t) => {
-  const state = smallState();
-  // In ascending order, in which the memory store inserts keys fastest.
-  const keys = Array.from({ length: DELETE_RANGE_KEYS_MAX + 1 }, (_, i) => `k${100_000 + i}`);
-  for (let first = 0; first < keys.length; first += 1_000)
-    await one(state, putAll(keys.slice(first, first + 1_000)));
-  const { revision } = state;
-  t.match(await one(state, delRange('k', '')), { code: 'KVD_TOO_LARGE' });
-  await flush(state);
-  t.match(await one(state, delRange('k', '')), { code: 'KVD_TOO_LARGE' });
-  t.equal(state.revision, revision);
-  t.match(await one(state, delRange('k10', 'k11')), { type: 'deleted', deleted: 10_000 });
-});
-
-test('a scan page is bounded by entries, bytes and the requested limit, and returns the start of the next page', async (t) => {
-  const state = smallState();
-  const big = 'x'.repeat(300_000);
-  await run(state, [put('a', big), put('b', big), put('c', big)]);
-  await flush(state);
-  await run(state, [put('bb', big), put('d', '')]);
-  const first = await scanPage(state);
-  t.same(keysOf(first.entries), ['a', 'b', 'bb']);
-  t.ok(first.entries.reduce((sum, { value }) => sum + value.length, 0) <= PAGE_BYTES_MAX);
-  t.equal(text(first.next ?? bytes('')), 'c');
-  t.same(keysOf(await scanAll(state)), ['a', 'b', 'bb', 'c', 'd']);
-  t.match(await scanPage(state, { limit: 2, from: bytes('b') }), { count: 2, next: bytes('c') });
-  const keys = await scanPage(state, { keysOnly: true });
-  t.equal(keys.next, null);
-  t.same(
-    keys.entries.map(({ value }) => value.length),
-    [0, 0, 0, 0, 0],
-  );
-  t.match(await scanPage(state, { countOnly: true }), { count: 5, entries: [], next: null, revision: 5 });
-});
-
-test('a scan over many unflushed keys is split into several pages', async (t) => {
-  const state = smallState();
-  const names = Array.from({ length: 9_000 }, (_, i) => `k${String((i * 7_919) % 9_000).padStart(4, '0')}`);
-  const [onDisk, inMemory] = [names.slice(0, 3_000), names.slice(2_000)];
-  await run(
-    state,
-    onDisk.map((name) => put(name, 'old')),
-  );
-  await flush(state);
-  await run(
-    state,
-    inMemory.slice(0, 4_000).map((name) => put(name, 'new')),
-  );
-  t.equal((await scanPage(state, { limit: 1 })).entries.length, 1, 'the keys are sorted now');
-  await run(state, [
-    ...inMemory.slice(4_000).map((name) => put(name, 'new')),
-    ...names.slice(0, 500).map((name) => del(name)),
-    delRange('k5000', 'k5100'),
-    put('k5050', 'again'),
-  ]);
-  const gone = new Set(names.slice(0, 500));
-  const values = new Map(onDisk.map((name) => [name, 'old']));
-  for (const name of inMemory) values.set(name, 'new');
-  const expected = [...values]
-    .filter(([name]) => !gone.has(name) && !(name >= 'k5000' && name < 'k5100'))
-    .concat([['k5050', 'again']])
-    .sort(([a], [b]) => (a < b ? -1 : 1));
-  const shown = (entries: readonly Entry[]): string =>
-    entries.map(({ key, value }) => `${text(key)},${text(value)}`).join('\n');
-  t.equal(shown(await scanAll(state, { limit: 700 })), expected.join('\n'));
-  const backwards: Entry[] = [];
-  let to: Uint8Array | null = bytes('');
-  for (let pages = 0; to !== null; pages += 1) {
-    const page: ScanPage = await scanPage(state, { to, reverse: true });
-    if (pages === 0) t.not(page.next, null, 'one page does not cover it all');
-    backwards.push(...page.entries);
-    to = page.next;
-  }
-  t.equal(shown(backwards.reverse()), expected.join('\n'));
-});
-
-test('a scan is a snapshot of the state at the time of the call', async (t) => {
-  const state = smallState();
-  await run(state, [put('a', '1'), put('c', '1')]);
-  await flush(state);
-  await run(state, [put('b', '1')]);
-  const page = scanPage(state);
-  state.apply(state.appliedThrough + 1, batch([del('a'), put('bb', '1'), put('c', '2')]));
-  t.same(
-    (await page).entries.map(({ key, value }) => text(key) + text(value)),
-    ['a1', 'b1', 'c1'],
-  );
-});
 
 test('commands that cannot be decoded get an error, and others are applied', async (t) => {
   const state = smallState();

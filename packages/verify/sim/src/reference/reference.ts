@@ -7,10 +7,8 @@
  * requesting auth token, and `guarded` preconditions for the etcd API. `tend-queues` runs the timers of job queues.
  * `compact-programs` compacts the system keyspace: the keys under `kvd/`, which hold queues, journals and locks.
  *
- * A session numbers a client's writes and keeps their results, so that a retry is applied only once. A command's
- * `origin` is its session and sequence number. Sessions and leases expire by `clusterMs`, a clock in the log that only
- * the leader advances. Each `…_VERSION` constant is the cluster version (feature level) that introduced a behavior. A
- * note is the audit record of a revision: who made it, when and why. An event is the change of one key.
+ * Sessions and leases expire by `clusterMs`, a clock in the log that only the leader advances. A note is the audit
+ * record of a revision: who made it, when and why. An event is the change of one key.
  *
  * An owner id is a token's name plus a number that distinguishes it from earlier tokens of that name. A `Principal` is
  * a token with its permissions and quota. In commands and notes, the string field `principal` is the author's name.
@@ -22,16 +20,12 @@ import {
   type CommandResult,
   decodeCommand,
   type ErrorCode,
-  IDEMPOTENCY_TTL_MS,
   clusterVersionOfCommand,
   nameOfOwner,
   NO_ORIGIN,
-  type OperationOutcome,
-  type Origin,
   INTERNAL_TOKEN,
   type RevisionNote,
   type ScheduleTime,
-  SESSION_TTL_MS,
   splitToken,
   type TxnOperation,
   type TokenStorageUsage,
@@ -41,6 +35,15 @@ import {
 import { hasCompensationDue } from './deletion-model.js';
 import type { Batch } from '@kvd/log-core';
 import { AuthModel } from './auth-model.js';
+import {
+  type CommandOf,
+  DONE,
+  error,
+  type ModelCommandContext,
+  type Mutation,
+  noteOf,
+  systemNoteOf,
+} from './command-context.js';
 import {
   callAt,
   copiesOfResult,
@@ -54,13 +57,12 @@ import { queuePrefixOf, viewOf, waitFieldsOf } from './job-records.js';
 import { QueueModel } from './queue-model.js';
 import { type Charge, isQuotaExempt, QuotaModel } from './quota-model.js';
 import { scheduleOperations } from './schedule-model.js';
+import { SessionModel } from './session-model.js';
 import type { ModelTxnContext } from './txn-branch.js';
 import { putEntry, text, utf8 } from './entries.js';
 import { type ModelTxnResult, evaluateTxn, rangeOf } from './txn-model.js';
 import { type ModelEvent, type ModelRange, MvccModel, nonNegativeInteger } from './versions.js';
 
-/** Session activity is recorded only if the last recorded activity is at least this old. */
-const ACTIVITY_GRAIN_MS = 10_000;
 /** The number of key ranges that one slot's commands may read. */
 const RANGES_MAX = 1024;
 /** The same limit in clusters without capability `many-ranges`. */
@@ -69,52 +71,15 @@ const OLD_RANGES_MAX = 16;
  * A command's position is slot * POSITIONS_PER_SLOT + its index in the batch. Sessions and leases use it as their id.
  */
 const POSITIONS_PER_SLOT = 2 ** 16;
-const DONE: CommandResult = { type: 'done' };
-/** Replaces a stored result that contained an erased value. */
-const REDACTED = error('KVD_SEQUENCE_FORGOTTEN');
 
-type Mutation = Extract<Command, { readonly origin: Origin }>;
-type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
 type AuthCommand = Parameters<AuthModel['run']>[0];
 type UnwrappedCommand = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' }>;
-
-interface ModelSession {
-  activeMs: number;
-  /** The lowest sequence number whose result is still kept. */
-  lowestSequence: number;
-  /** The session's owner: the owner id of the token that opened it, or else the name that the client gave. */
-  readonly owner: string;
-  /** The results of its writes, by sequence number. */
-  readonly results: Map<number, CommandResult>;
-}
 
 export interface ModelLease {
   readonly ttlMs: number;
   readonly expiresMs: number;
   /** The owner id of the token that the lease was granted to. */
   readonly owner: string;
-}
-
-/** The sender of a command, and its position in the log. */
-interface ModelCommandContext {
-  readonly position: number;
-  readonly wallMs: number;
-  /** The idempotency key, or empty for none. */
-  readonly idempotencyKey: Uint8Array;
-  /** The name of the requesting token. */
-  readonly tokenName: string;
-  /** The owner id of the requesting token's sessions, leases and keys. */
-  readonly owner: string;
-  /** The token that is charged for the keys that the command writes, or null for none. */
-  readonly writer: Principal | null;
-  /** The cluster version of the slot. */
-  readonly clusterVersion: number;
-  readonly isAdmin: boolean;
-  /** The author and the reason to record in the note. An empty author stands for the session's owner. */
-  readonly author: string;
-  readonly reason: string;
-  /** True if the command reads more ranges than its slot allows. */
-  readonly exceedsRangeLimit: boolean;
 }
 
 export class ReferenceModel {
@@ -132,18 +97,11 @@ export class ReferenceModel {
   private systemCompactRevision = 0;
   /** As in etcd: the number of changes to tokens and roles, plus one. */
   private authRevision = 1;
-  private readonly sessions = new Map<number, ModelSession>();
-  /** Results by idempotency key. `command` is null if an outcome query blocked the key before any command used it. */
-  private readonly idempotentResults = new Map<
-    string,
-    { readonly createdMs: number; readonly command: string | null; readonly result: CommandResult }
-  >();
-  /** For each transaction's result, the keys whose values it contains. Null if any erasure redacts it. */
-  private readonly valueKeys = new WeakMap<CommandResult, readonly string[] | null>();
+  private readonly sessions = new SessionModel(() => this.auth.enabled);
   private readonly quotas = new QuotaModel(this.versions);
   private readonly configurations: ConfigurationAt[] = [];
-  private readonly auth = new AuthModel({
-    sessionOwner: (session) => this.sessions.get(session)?.owner,
+  private readonly auth: AuthModel = new AuthModel({
+    sessionOwner: (session) => this.sessions.ownerOf(session),
     leaseOwner: (lease) => this.leases.get(lease)?.owner,
     keysOfLease: (lease) => this.keysOf(lease).map((key) => Buffer.from(key, 'latin1')),
   });
@@ -225,14 +183,14 @@ export class ReferenceModel {
     if (clusterMs <= this.clusterMs) return;
     this.clusterMs = clusterMs;
     this.auth.clusterMs = clusterMs;
-    for (const [id, { activeMs }] of this.sessions)
-      if (clusterMs - activeMs >= SESSION_TTL_MS + ACTIVITY_GRAIN_MS) this.sessions.delete(id);
-    for (const [key, { createdMs }] of this.idempotentResults)
-      if (clusterMs - createdMs >= IDEMPOTENCY_TTL_MS) this.idempotentResults.delete(key);
+    this.sessions.advanceClock(clusterMs);
   }
 
   private run(command: Command, context: ModelCommandContext): CommandResult {
-    if (command.type === 'keyed') return this.runKeyed(command, context);
+    if (command.type === 'keyed')
+      return this.sessions.runKeyed(command, context, () =>
+        this.run(decodeCommand(command.command), { ...context, idempotencyKey: command.idempotencyKey }),
+      );
     // apply() has removed the outermost `asked` wrapper. A nested one is invalid.
     if (command.type === 'asked') return error('KVD_BAD_REQUEST');
     if (command.type === 'noted') {
@@ -243,45 +201,14 @@ export class ReferenceModel {
     return this.runUnwrapped(command, context);
   }
 
-  private runKeyed(command: CommandOf<'keyed'>, context: ModelCommandContext): CommandResult {
-    const key = this.scopedKey(text(command.idempotencyKey), context);
-    const encodedCommand = text(command.fingerprint ?? command.command);
-    const stored = this.idempotentResults.get(key);
-    if (stored !== undefined)
-      return stored.command === null || stored.command === encodedCommand
-        ? stored.result
-        : error('KVD_IDEMPOTENCY_CONFLICT');
-    const result = this.run(decodeCommand(command.command), {
-      ...context,
-      idempotencyKey: command.idempotencyKey,
-    });
-    if (result.type !== 'error')
-      this.idempotentResults.set(key, { createdMs: this.clusterMs, command: encodedCommand, result });
-    return result;
-  }
-
   private runUnwrapped(command: UnwrappedCommand, context: ModelCommandContext): CommandResult {
     switch (command.type) {
-      case 'open-session': {
-        const owner = context.owner || (command.principal ?? '');
-        const results = new Map<number, CommandResult>();
-        this.sessions.set(context.position, {
-          activeMs: this.clusterMs,
-          lowestSequence: 1,
-          owner,
-          results,
-        });
-        return { type: 'session', session: context.position };
-      }
-      case 'keep-alive': {
-        const session = this.sessions.get(command.session);
-        if (session === undefined) return error('KVD_SESSION_EXPIRED');
-        this.touch(session);
-        return DONE;
-      }
+      case 'open-session':
+        return this.sessions.open(context.position, context.owner || (command.principal ?? ''));
+      case 'keep-alive':
+        return this.sessions.keepAlive(command.session);
       case 'close-session':
-        this.sessions.delete(command.session);
-        return DONE;
+        return this.sessions.close(command.session);
       case 'lease-keep-alive': {
         const lease = this.leases.get(command.lease);
         if (lease === undefined) return error('KVD_LEASE_NOT_FOUND');
@@ -312,41 +239,15 @@ export class ReferenceModel {
         return DONE;
       }
       case 'outcome':
-        return this.outcome(command.session, command.sequence);
+        return this.sessions.outcome(command.session, command.sequence);
       case 'store-response':
         return command.text === null ? error('KVD_NOT_FOUND') : { type: 'response', text: command.text };
-      case 'keyed-outcome': {
-        const unscoped = text(command.idempotencyKey);
-        const key = this.scopedKey(unscoped, context);
-        // A non-admin token may query only the idempotency keys in its own namespace.
-        const isForeign =
-          this.auth.enabled && context.tokenName !== '' && !context.isAdmin && key === unscoped;
-        return isForeign ? error('KVD_FORBIDDEN') : this.keyedOutcome(key);
-      }
+      case 'keyed-outcome':
+        return this.sessions.keyedOutcome(command, context);
       default:
         // @ts-ignore
-        return this.runMutation(command, context);
+        return this.sessions.runOnce(command, (owner) => this.mutate(command, context, owner));
     }
-  }
-
-  /** Applies a write at most once: a retry within its session gets the stored result. */
-  private runMutation(command: Mutation, context: ModelCommandContext): CommandResult {
-    const { session: id, sequence, lowestUnanswered } = command.origin;
-    // Session 0 means no session, so retries are not detected.
-    if (id === 0) return this.mutate(command, context, '');
-    const session = this.sessions.get(id);
-    if (session === undefined) return error('KVD_SESSION_EXPIRED');
-    this.touch(session);
-    if (sequence < session.lowestSequence) return error('KVD_SEQUENCE_FORGOTTEN');
-    // The client has received all responses before `lowestUnanswered`, so their results can be dropped.
-    session.lowestSequence = Math.max(session.lowestSequence, lowestUnanswered);
-    for (const storedSequence of session.results.keys())
-      if (storedSequence < session.lowestSequence) session.results.delete(storedSequence);
-    const storedResult = session.results.get(sequence);
-    if (storedResult !== undefined) return storedResult;
-    const result = this.mutate(command, context, session.owner);
-    if (result.type !== 'error' && mayWrite(command)) session.results.set(sequence, result);
-    return result;
   }
 
   /** Applies a write. `sessionOwner` is its author if the command names none, and is empty without a session. */
@@ -421,7 +322,7 @@ export class ReferenceModel {
     // An older cluster stores a sum without its key.
     const hasUnknownKey =
       !supports(this.clusterVersion, 'erasure') && results.some(({ type }) => type === 'added');
-    this.valueKeys.set(result, hasUnknownKey ? null : valueKeysOf(command, result));
+    this.sessions.valueKeys.set(result, hasUnknownKey ? null : valueKeysOf(command, result));
     return result;
   }
 
@@ -464,8 +365,8 @@ export class ReferenceModel {
     if (code !== null) return error(code);
     if (supports(clusterVersion, 'etcd-compat') && command.type !== 'login-key') this.authRevision += 1;
     if (revokedOwner !== undefined) this.quotas.forgetOwner(revokedOwner);
-    if (supports(clusterVersion, 'token-identity'))
-      for (const [id, session] of this.sessions) if (session.owner === revokedOwner) this.sessions.delete(id);
+    if (supports(clusterVersion, 'token-identity') && revokedOwner !== undefined)
+      this.sessions.closeAllOf(revokedOwner);
     return DONE;
   }
 
@@ -477,10 +378,6 @@ export class ReferenceModel {
       wallMs,
       clusterVersion,
     };
-  }
-
-  private touch(session: ModelSession): void {
-    if (this.clusterMs - session.activeMs >= ACTIVITY_GRAIN_MS) session.activeMs = this.clusterMs;
   }
 
   private exceedsQuota(events: readonly ModelEvent[], { writer }: ModelCommandContext): boolean {
@@ -663,20 +560,9 @@ export class ReferenceModel {
       } else versions.commit([], note);
       const covers = coverageOf(each, isScoped);
       versions.erasures.push({ id: versions.erasures.length + 1, slot, revision: this.revision, covers });
-      this.redactStoredResults(covers);
+      this.sessions.redactResults(covers);
     }
     return { ...result, erased };
-  }
-
-  private redactStoredResults(covers: (key: string) => boolean): void {
-    const redacted = (result: CommandResult): CommandResult => {
-      const keys = this.valueKeys.get(result);
-      return keys === null || keys?.some(covers) === true ? REDACTED : result;
-    };
-    for (const { results } of this.sessions.values())
-      for (const [sequence, result] of results) results.set(sequence, redacted(result));
-    for (const [key, stored] of this.idempotentResults)
-      this.idempotentResults.set(key, { ...stored, result: redacted(stored.result) });
   }
 
   /** Deletes those of the keys that have expired, in a revision of their own (rules X1 and X3 of EXPIRY.md). */
@@ -709,46 +595,6 @@ export class ReferenceModel {
     const keys = this.versions.keysIn({ from: '', to: '' });
     return keys.filter((key) => this.versions.get(key)?.lease === lease);
   }
-
-  /**
-   * Returns the map key under which an idempotency key's result is stored. While authentication is enabled, each token
-   * has its own namespace, `OWNER\0KEY`. A result that was already recorded without a namespace is still found.
-   */
-  private scopedKey(key: string, { owner }: ModelCommandContext): string {
-    if (owner === '') return key;
-    const namespacedKey = `${Buffer.from(owner).toString('latin1')}\0${key}`;
-    if (this.idempotentResults.has(namespacedKey)) return namespacedKey;
-    if (this.idempotentResults.has(key)) return key;
-    return this.auth.enabled ? namespacedKey : key;
-  }
-
-  /**
-   * Answers whether a session's write was applied. `forgotten`: the session is gone. `answered`: the client already
-   * received the result, which is no longer kept. `never`: the write was not applied, and is now fenced, so that a late
-   * copy fails with KVD_FENCED.
-   */
-  private outcome(id: number, sequence: number): CommandResult {
-    const session = this.sessions.get(id);
-    if (session === undefined) return outcomeResult({ status: 'forgotten' });
-    const storedResult = session.results.get(sequence);
-    if (storedResult !== undefined) return outcomeOfResult(storedResult);
-    if (sequence < session.lowestSequence) return outcomeResult({ status: 'answered' });
-    session.results.set(sequence, error('KVD_FENCED'));
-    return outcomeResult({ status: 'never' });
-  }
-
-  /** Like outcome(), for a write with an idempotency key. */
-  private keyedOutcome(key: string): CommandResult {
-    const stored = this.idempotentResults.get(key);
-    if (stored !== undefined)
-      return outcomeOfResult(stored.result.type === 'response' ? DONE : stored.result);
-    this.idempotentResults.set(key, {
-      createdMs: this.clusterMs,
-      command: null,
-      result: error('KVD_FENCED'),
-    });
-    return outcomeResult({ status: 'never' });
-  }
 }
 
 /** The number of key ranges that the command compares or deletes. */
@@ -775,42 +621,4 @@ function countRanges(command: Command, clusterVersion: number): number {
  */
 function leaseNumberOf(id: bigint): number {
   return Number(id < 2n ** 53n ? id : 2n ** 52n + (id % 2n ** 52n));
-}
-
-/** False for a transaction that only reads. Its result is not kept, so a retry reads again. */
-function mayWrite(command: Command): boolean {
-  if (command.type === 'guarded') return mayWrite(command.command);
-  return (
-    command.type !== 'txn' || [...command.success, ...command.failure].some(({ type }) => type !== 'get')
-  );
-}
-
-function noteOf(context: ModelCommandContext, origin: Origin | null, sessionOwner: string): RevisionNote {
-  return {
-    wallMs: context.wallMs,
-    session: origin?.session ?? 0,
-    sequence: origin?.sequence ?? 0,
-    idempotencyKey: context.idempotencyKey,
-    principal: context.author === '' ? nameOfOwner(sessionOwner) : context.author,
-    reason: context.reason,
-  };
-}
-
-/** The note of a revision that kvd makes on its own. It has no author and no session. */
-function systemNoteOf(context: ModelCommandContext, reason: string): RevisionNote {
-  return noteOf({ ...context, author: '', reason }, null, '');
-}
-
-function error(code: ErrorCode): CommandResult {
-  return { type: 'error', code, message: '' };
-}
-
-function outcomeResult(outcome: OperationOutcome): CommandResult {
-  return { type: 'outcome', outcome };
-}
-
-function outcomeOfResult(result: CommandResult): CommandResult {
-  if (result === REDACTED) return outcomeResult({ status: 'answered' });
-  const fenced = result.type === 'error' && result.code === 'KVD_FENCED';
-  return outcomeResult(fenced ? { status: 'never' } : { status: 'applied', result });
 }
