@@ -69,7 +69,6 @@ export class RunningQuery {
   /** Null once it has ended. */
   #call: QueryCall | null;
   readonly #startMs = performance.now();
-  /** Created on demand, because it costs more than a small query. */
   #controller: AbortController | undefined;
   /** Set while the query's promise is awaited. */
   #timer: NodeJS.Timeout | undefined;
@@ -80,6 +79,11 @@ export class RunningQuery {
     private readonly failures: CallbackFailures,
   ) {
     this.#call = call;
+  }
+
+  /** Created on demand, because it costs more than a small query. */
+  get controller(): AbortController {
+    return (this.#controller ??= new AbortController());
   }
 
   /**
@@ -96,15 +100,8 @@ export class RunningQuery {
     if (call === null) return;
     if (this.#isCanceled) return this.fail(canceled(), true);
     if (!call.hasRoom()) return this.fail(noRoomError(), false);
-    const signalOf = (): AbortSignal => (this.#controller ??= new AbortController()).signal;
-    const queryContext = {
-      ...context,
-      get signal() {
-        return signalOf();
-      },
-    };
     try {
-      const result = query(call.decodeArguments(), call.caller, queryContext);
+      const result = query(call.decodeArguments(), call.caller, new Context(context, this));
       if (isPromise(result)) this.#await(result, context.index, call.timeoutMs);
       else this.#onReturned(result, context.index);
     } catch (thrown) {
@@ -141,12 +138,29 @@ export class RunningQuery {
 
   #abort(error: KvdError): void {
     this.fail(error, true);
-    (this.#controller ??= new AbortController()).abort(error);
+    this.controller.abort(error);
   }
 
   #end(): void {
     this.#call = null;
     clearTimeout(this.#timer);
+  }
+}
+
+/** It is a class, because an object literal with a getter costs as much as a small query. */
+class Context implements QueryContext {
+  readonly index: number;
+  readonly version: number;
+  readonly #query: RunningQuery;
+
+  constructor({ index, version }: ReadContext, query: RunningQuery) {
+    this.index = index;
+    this.version = version;
+    this.#query = query;
+  }
+
+  get signal(): AbortSignal {
+    return this.#query.controller.signal;
   }
 }
 

@@ -8,6 +8,8 @@ const NO_BYTES = new Uint8Array(0);
 
 /** A request that awaits its responses. */
 export interface Exchange {
+  /** For an unanswered query of the application: how many pings its link had sent before it. The link sets it. */
+  pingsBefore?: number | undefined;
   /** Returns false if further responses follow. */
   onResponse(response: ClientResponse, nowMs: number): boolean;
   /** The link has broken. */

@@ -138,7 +138,7 @@ export class QuerySender<Link extends QueryChannel> {
       query.retryAtMs = retryAtMs;
       this.unsent.add(query);
     };
-    const exchange = { onResponse, onLost };
+    const exchange = { pingsBefore: undefined, onResponse, onLost };
     const abandon = link.request({ type: 'query', name: call.id, args: call.bytes }, exchange, nowMs);
     attempts.set(link, {
       exchange,

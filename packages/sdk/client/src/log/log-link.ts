@@ -19,10 +19,6 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
   private isRefusing = false;
   /** Infinity while a probe is outstanding. */
   private nextProbeMs = 0;
-  /** The request ids of the queries that the replica has not answered. */
-  private readonly queries = new Set<number>();
-  /** For each query of the application, how many pings were sent before it. */
-  private readonly pingsBefore = new WeakMap<Exchange, number>();
 
   get isReady(): boolean {
     const { welcome } = this;
@@ -39,13 +35,13 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
 
   /** A replica answers a ping as it reads it, so it has not read what follows an unanswered one. */
   mayBeRunning(exchange: Exchange): boolean {
-    return this.isReady && this.samples >= (this.pingsBefore.get(exchange) ?? Number.POSITIVE_INFINITY);
+    return this.isReady && this.samples >= (exchange.pingsBefore ?? Number.POSITIVE_INFINITY);
   }
 
   request(request: ClientRequest, exchange: Exchange, nowMs: number): () => void {
     if (request.type === 'query' && request.name !== STATUS_QUERY) {
       if (nowMs - this.heardMs >= PING_BEFORE_QUERY_MS) this.ping();
-      this.pingsBefore.set(exchange, this.samples + Number(this.isSampling));
+      exchange.pingsBefore = this.samples + Number(this.isSampling);
     }
     const requestId = ++this.lastRequestId;
     const { lastProgressMs } = this;
@@ -53,7 +49,6 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
     this.onRequestSent(nowMs);
     if (this.isRefusing) this.lastProgressMs = lastProgressMs;
     this.socket?.send(requestId, request);
-    if (request.type === 'query') this.queries.add(requestId);
     return () => this.abandon(requestId);
   }
 
@@ -63,8 +58,9 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
 
   /** The replica ends a query that nobody waits for. */
   private abandon(requestId: number): void {
+    const isQuery = this.outstanding.get(requestId)?.pingsBefore !== undefined;
     this.outstanding.delete(requestId);
-    if (this.queries.delete(requestId) && this.supports('query-cancellation'))
+    if (isQuery && this.supports('query-cancellation'))
       this.socket?.send(++this.lastRequestId, { type: 'cancel-query', query: requestId });
   }
 
@@ -76,9 +72,10 @@ export class LogLink extends ReplicaLink<LogSocket> implements QueryChannel {
   onResponse(requestId: number, response: ClientResponse, nowMs: number): void {
     this.recordActivity(nowMs);
     this.isRefusing = response.type === 'error';
-    this.queries.delete(requestId);
-    if (this.outstanding.get(requestId)?.onResponse(response, nowMs) === true)
-      this.outstanding.delete(requestId);
+    const exchange = this.outstanding.get(requestId);
+    if (exchange === undefined) return;
+    exchange.pingsBefore = undefined;
+    if (exchange.onResponse(response, nowMs)) this.outstanding.delete(requestId);
   }
 
   onLost(nowMs: number): void {
