@@ -25,6 +25,8 @@ export interface EncodedEvents {
   readonly index: number;
   readonly timeMs: number;
   readonly bytes: Uint8Array;
+  /** The decoded events, once a filter has needed them. Readers that keep up share them, and they are never sent. */
+  values?: readonly unknown[] | undefined;
 }
 
 export interface Chunk {
@@ -132,7 +134,7 @@ export class ChunkReader {
       const isLast = reader.readBool('is last');
       const part = reader.readBin('part', CHUNK_BYTES);
       const bytes = offset === 0 && isLast ? part : this.join(index, offset, isLast, part);
-      if (bytes !== null) commands.push({ index, timeMs, bytes });
+      if (bytes !== null) commands.push({ index, timeMs, bytes, values: undefined });
     }
     return commands;
   }

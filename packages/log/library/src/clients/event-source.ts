@@ -29,23 +29,10 @@ type Format<Item> = (
 const writer = new EventWriter();
 const utf8 = new TextDecoder();
 
-interface SplitCommand {
-  readonly events: readonly Uint8Array[];
-  /** Null for a large command, whose events are decoded one at a time. */
-  readonly values: readonly unknown[] | null;
-}
-
-/** Readers that keep up get the same commands, and decoding would be most of their work. The filter's values are never sent. */
-const shared = new WeakMap<EncodedEvents, SplitCommand>();
-
-function sharedBy(command: EncodedEvents): SplitCommand {
-  const known = shared.get(command);
-  if (known !== undefined) return known;
-  const events = splitEvents(command.bytes);
-  if (command.bytes.length > SHARED_BYTES_MAX) return { events, values: null };
-  const split = { events, values: events.map(decodeEvent) };
-  shared.set(command, split);
-  return split;
+/** The events of a large command are decoded one at a time. */
+function valuesOf(command: EncodedEvents): Iterable<unknown> {
+  if (command.bytes.length > SHARED_BYTES_MAX) return splitEvents(command.bytes).values().map(decodeEvent);
+  return (command.values ??= splitEvents(command.bytes).map(decodeEvent));
 }
 
 export function eventSource<Item>(
@@ -66,16 +53,16 @@ export function eventSource<Item>(
         const allowed: EncodedEvents[] = [];
         try {
           for (const command of commands) {
-            const { events, values } = sharedBy(command);
-            const kept: Uint8Array[] = [];
-            for (const [at, event] of events.entries()) {
-              if (service.allowsEvent(values === null ? decodeEvent(event) : values[at], caller))
-                kept.push(event);
+            let count = 0;
+            const kept: number[] = [];
+            for (const event of valuesOf(command)) {
+              if (service.allowsEvent(event, caller)) kept.push(count);
+              count += 1;
               if (++calls % EVENTS_PER_TURN === 0)
                 await new Promise<void>((resolve) => setImmediate(resolve));
             }
             service.metrics.calls.events += kept.length;
-            if (kept.length > 0) allowed.push(kept.length === events.length ? command : only(kept, command));
+            if (kept.length > 0) allowed.push(kept.length === count ? command : only(kept, command));
           }
         } catch (error) {
           // A reader gets all that precedes the command for which the filter has failed.
@@ -93,9 +80,10 @@ export function eventSource<Item>(
   };
 }
 
-function only(events: readonly Uint8Array[], command: EncodedEvents): EncodedEvents {
-  for (const event of events) writer.addEncoded(event);
-  return { ...command, bytes: writer.finish() };
+function only(positions: readonly number[], { index, timeMs, bytes }: EncodedEvents): EncodedEvents {
+  const events = splitEvents(bytes);
+  for (const at of positions) writer.addEncoded(events[at] as Uint8Array);
+  return { index, timeMs, bytes: writer.finish() };
 }
 
 /** For a WebSocket. `next` is where the reader continues after the chunk. */
