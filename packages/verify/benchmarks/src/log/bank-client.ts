@@ -18,11 +18,12 @@ const eventLatencies: number[] = [];
 
 function nextPayment(): object {
   count += 1;
-  return {
+  const payment = {
     account: `account ${count % ACCOUNTS}`,
     cents: count % 500,
     reference: `invoice ${count} of this year`,
   };
+  return kind === 'timed-submit' ? { ...payment, sentMs: sharedClockMs() } : payment;
 }
 
 function post(): Promise<void> {
@@ -68,7 +69,8 @@ async function readEvent(): Promise<void> {
 }
 
 function onEvents({ events: [event] }: { readonly events: readonly unknown[] }): void {
-  eventLatencies.push(sharedClockMs() - (event as { sentMs: number }).sentMs);
+  const { sentMs } = event as { sentMs?: number };
+  if (sentMs !== undefined) eventLatencies.push(sharedClockMs() - sentMs);
 }
 
 /** Only the first consumer is timed. */
@@ -90,6 +92,7 @@ const CONSUMERS: Readonly<Record<string, () => unknown>> = {
 
 const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
   submit: () => client.submit(nextPayment()),
+  'timed-submit': () => client.submit(nextPayment()),
   query: () => client.query('balance', `account ${count++ % ACCOUNTS}`),
   entries: readEntry,
   events: readEvent,

@@ -12,11 +12,12 @@ interface Payment {
   readonly account: string;
   readonly cents: number;
   readonly reference: string;
-  /** By a clock that the processes share. */
+  /** By a clock that the processes share. Only a sample has it, so that the commands are otherwise those of the load `json`. */
   readonly sentMs?: number;
 }
 
 const ACCOUNTS = 10_000;
+const TIMED_ONE_IN = 31;
 
 /** One error for all, so that the load measures the log, and not the capture of stack traces. */
 const refused = new Rejection('refused');
@@ -110,8 +111,9 @@ serveLoad(
         reference: `invoice ${count} of this year`,
       };
       if (kind === 'rejections') return log.submit(payment).catch(ignoreRejection);
-      if (kind === 'events') return log.submit({ ...payment, sentMs: sharedClockMs() });
-      return kind === 'json' || kind === 'retained'
+      if (kind === 'events' && count % TIMED_ONE_IN === 0)
+        return log.submit({ ...payment, sentMs: sharedClockMs() });
+      return kind === 'json' || kind === 'retained' || kind === 'events'
         ? log.submit(payment)
         : log.submit(payment, { id: randomUUID() });
     },

@@ -49,6 +49,13 @@ const KINDS = {
   },
   events: { title: 'a small object with an event, and a consumer of connectLog()', consumer: 'consumer' },
   'events-one': { title: 'the same, 1 in flight', member: 'events', consumer: 'consumer', inFlight: 1 },
+  'events-client': {
+    title: 'the same, 1 in flight from connectLog()',
+    member: 'events',
+    client: 'timed-submit',
+    consumer: 'consumer',
+    inFlight: 1,
+  },
   'events-http': { title: 'an event, and a consumer over HTTP', member: 'events', consumer: 'http-consumer' },
   'events-100': {
     title: 'an event, and 100 consumers of connectLog()',
