@@ -2,7 +2,7 @@
 import { isBuiltin } from 'node:module';
 
 /** Their functions are called for every command. esbuild would reach each through a getter that V8 cannot optimize. */
-const HOT_MODULES = new Set(['node:util/types', 'node:zlib']);
+const HOT_MODULES = new Set(['node:buffer', 'node:util/types', 'node:zlib']);
 
 /**
  * An esbuild plugin that loads the modules of Node.js without `require()`. When an application bundles CommonJS into an

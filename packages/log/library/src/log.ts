@@ -66,6 +66,7 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
   /** The HOST:PORT at which peers reach this replica, or null if it has no port. */
   readonly address: string | null;
   readonly #host: RunningHost<Command, Result>;
+  readonly #replica: RunningHost<Command, Result>['replica'];
   readonly #closed: Promise<void>;
   #wasLeader = false;
   /** The index for the `change` event that is scheduled, if there is one. */
@@ -75,6 +76,7 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
   constructor(host: RunningHost<Command, Result>) {
     super();
     this.#host = host;
+    this.#replica = host.replica;
     this.id = host.replica.status().id;
     this.address = host.address;
     this.#closed = host.ended.then((failure) => this.#reportEnd(failure));
@@ -108,7 +110,7 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
    *   KVD_BAD_REQUEST or KVD_IDEMPOTENCY_CONFLICT.
    */
   submit(command: Command, options?: SubmitOptions): Promise<Result> {
-    return this.#host.replica.submit(command, options);
+    return this.#replica.submit(command, options);
   }
 
   /**
@@ -120,10 +122,10 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
    *   KVD_OVERLOADED: too many reads are pending. An error of `reader` is passed on.
    */
   read<T>(reader: (context: ReadContext) => T, options?: CallOptions): Promise<Awaited<T>> {
-    if (typeof reader !== 'function') return this.#host.replica.read(reader, options);
+    if (typeof reader !== 'function') return this.#replica.read(reader, options);
     // Reads are served in batches, but each reader must see its own caller's AsyncLocalStorage.
     const caller = new AsyncResource('kvd-log-read');
-    return this.#host.replica.read((context) => caller.runInAsyncScope(reader, undefined, context), options);
+    return this.#replica.read((context) => caller.runInAsyncScope(reader, undefined, context), options);
   }
 
   /**
@@ -144,7 +146,7 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
   /** With `unknownOutcomes`, an entry may lack `rejected`. */
   entries(options: EntriesOptions<boolean>): AsyncGenerator<UncertainLogEntry<Command>>;
   entries(options?: EntriesOptions<boolean>): AsyncGenerator<UncertainLogEntry<Command>> {
-    return this.#host.replica.entries(options);
+    return this.#replica.entries(options);
   }
 
   /**
@@ -157,7 +159,7 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
    * @throws KvdError as `entries()` does. KVD_COMPACTED means that events from that index on are gone, or that a restore has undone some.
    */
   events(options?: EventsOptions): AsyncGenerator<CommandEvents<Event>> {
-    return this.#host.replica.events(options) as AsyncGenerator<CommandEvents<Event>>;
+    return this.#replica.events(options) as AsyncGenerator<CommandEvents<Event>>;
   }
 
   /**
@@ -171,12 +173,12 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
    * @throws KvdError KVD_CLOSED if the log is closed
    */
   whileLeader(task: LeaderTask): () => void {
-    return this.#host.replica.whileLeader(typeof task === 'function' ? AsyncResource.bind(task) : task);
+    return this.#replica.whileLeader(typeof task === 'function' ? AsyncResource.bind(task) : task);
   }
 
   /** This replica's view of the cluster. It asks no other replica, so it also works without a quorum. */
   async status(): Promise<MachineStatus> {
-    const status = this.#host.replica.status();
+    const status = this.#replica.status();
     return this.address === null
       ? { ...status, members: status.members.map((member) => ({ ...member, address: '' })) }
       : status;
@@ -204,7 +206,7 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
    *   be written. KVD_BAD_REQUEST: this replica is a witness.
    */
   backup(options?: BackupOptions): Promise<Readable> {
-    return this.#host.replica.backup(options);
+    return this.#replica.backup(options);
   }
 
   /**
@@ -218,7 +220,7 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
    *   is then removed again. KVD_UNAVAILABLE: no quorum was connected for five seconds before the change began.
    */
   addMember(id: number, options?: AddMemberOptions): Promise<void> {
-    return this.#host.replica.addMember(id, options);
+    return this.#replica.addMember(id, options);
   }
 
   /**
@@ -229,7 +231,7 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
    *   KVD_UNAVAILABLE: no quorum was connected for five seconds before the change began.
    */
   removeMember(id: number, options?: CallOptions): Promise<void> {
-    return this.#host.replica.removeMember(id, options);
+    return this.#replica.removeMember(id, options);
   }
 
   /**
@@ -238,7 +240,7 @@ export class Log<Command = unknown, Result = unknown, Event = unknown> extends E
    * @throws KvdError if `id` is not a voter, does not take over in time, or no quorum is connected for five seconds
    */
   transferLeadership(id: number, options?: CallOptions): Promise<void> {
-    return this.#host.replica.transferLeadership(id, options);
+    return this.#replica.transferLeadership(id, options);
   }
 
   /**
