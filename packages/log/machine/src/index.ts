@@ -43,4 +43,4 @@ export { MachineState } from './state/machine-state.js';
 export { headIn, machineBytesIn } from './snapshots/snapshot-file.js';
 export { decodeValue, encodeValue } from '@kvd/protocol/machine';
 export { entryCodec, machinePeerCodec } from './wire.js';
-export { untilAborted } from './until-aborted.js';
+export { untilAborted } from './waiting.js';

@@ -5,14 +5,11 @@ import type { MachineState } from './state/machine-state.js';
 export class LeaderTerm {
   constructor(
     private readonly log: LogHandle,
-    private readonly state: Pick<MachineState, 'awaitsMigration' | 'isFounded' | 'isRestoring'>,
+    private readonly state: Pick<MachineState, 'isUsable'>,
   ) {}
 
   /** A number that is different for each leadership, or 0 if this replica is no such leader now. */
   get current(): number {
-    const { leadership, trust } = this.log;
-    const { isFounded, isRestoring, awaitsMigration } = this.state;
-    const isUsable = isFounded && !isRestoring && !awaitsMigration;
-    return isUsable && trust.mayServe ? leadership.term : 0;
+    return this.state.isUsable && this.log.trust.mayServe ? this.log.leadership.term : 0;
   }
 }

@@ -66,13 +66,42 @@ export function writeRecords(records: Iterable<unknown>): Uint8Array[] {
  * @throws KvdError KVD_BAD_REQUEST if the bytes have another format, or end within a record
  */
 export async function* readRecords<Value = unknown>(chunks: SnapshotChunks): AsyncGenerator<Value, void> {
-  const frames = new FrameReader();
-  for await (const chunk of chunks)
-    for (const { type, body } of frames.read(chunk)) {
-      if (type === FRAME.single) yield decodeBody(body) as Value;
-      else for (const record of decodeBody(body) as Value[]) yield record;
+  const header = Buffer.alloc(HEADER_BYTES);
+  let hasSignature = false;
+  // The header or the body that comes next. No chunk is kept, because its source may reuse the memory.
+  let part = header;
+  let filled = 0;
+  for await (const chunk of chunks) {
+    if (!isUint8Array(chunk)) throw notRecords(`a chunk is of type ${typeof chunk}`);
+    for (let offset = 0; offset < chunk.length;) {
+      const piece = chunk.subarray(offset, offset + part.length - filled);
+      part.set(piece, filled);
+      offset += piece.length;
+      filled = (filled + piece.length) % part.length;
+      if (filled > 0) break;
+      if (part === header) {
+        part = Buffer.allocUnsafe(bodyBytesOf(header, hasSignature));
+        continue;
+      }
+      if (header[0] === FRAME.single) yield decodeBody(part) as Value;
+      else if (header[0] === FRAME.list) for (const record of decodeBody(part) as Value[]) yield record;
+      else if (part.toString('latin1') === SIGNATURE) hasSignature = true;
+      else throw notRecords('the bytes have another format');
+      part = header;
     }
-  frames.finish();
+  }
+  if (!hasSignature) throw notRecords('the bytes have another format');
+  if (part !== header || filled > 0) throw notRecords('the bytes end within a record');
+}
+
+function bodyBytesOf(header: Buffer, hasSignature: boolean): number {
+  const [type, length] = [header[0], header.readUInt32BE(1)];
+  const isValid =
+    type === FRAME.signature
+      ? length === SIGNATURE.length
+      : hasSignature && (type === FRAME.list || type === FRAME.single);
+  if (isValid && length > 0 && length <= RECORD_LIMITS.bytesMax) return length;
+  throw notRecords('the bytes have another format');
 }
 
 function decodeBody(body: Uint8Array): unknown {
@@ -137,73 +166,5 @@ class FrameWriter {
     header.writeUInt32BE(body.length, 1);
     out.raw(header);
     writeValue(out, body);
-  }
-}
-
-interface Frame {
-  readonly type: number;
-  readonly body: Uint8Array;
-}
-
-/** Finds the frames in chunks of any size. It keeps no chunk, whose memory the source may reuse. */
-class FrameReader {
-  private hasSignature = false;
-  /** The type of the frame whose body comes next, or null if a header does. */
-  private type: number | null = null;
-  private neededBytes = HEADER_BYTES;
-  /** The beginning of a header or a body that spans chunks. */
-  private partial: { readonly bytes: Uint8Array; length: number } | null = null;
-
-  /** Yields the frames with records that end in this chunk. */
-  *read(chunk: Uint8Array): Generator<Frame> {
-    if (!isUint8Array(chunk)) throw notRecords(`a chunk is of type ${typeof chunk}`);
-    for (let offset = 0; offset < chunk.length;) {
-      const part = chunk.subarray(offset, offset + this.neededBytes - (this.partial?.length ?? 0));
-      offset += part.length;
-      const bytes = this.complete(part);
-      if (bytes === null) return;
-      const { type } = this;
-      if (type === null) {
-        this.onHeader(bytes);
-        continue;
-      }
-      this.type = null;
-      this.neededBytes = HEADER_BYTES;
-      if (type === FRAME.signature) this.onSignature(bytes);
-      else yield { type, body: bytes };
-    }
-  }
-
-  finish(): void {
-    if (!this.hasSignature) throw notRecords('the bytes have another format');
-    if (this.type !== null || this.partial !== null) throw notRecords('the bytes end within a record');
-  }
-
-  /** Returns the header or the body if this part completes it. */
-  private complete(part: Uint8Array): Uint8Array | null {
-    if (part.length === this.neededBytes) return part;
-    const partial = this.partial ?? { bytes: Buffer.allocUnsafe(this.neededBytes), length: 0 };
-    partial.bytes.set(part, partial.length);
-    partial.length += part.length;
-    this.partial = partial.length < this.neededBytes ? partial : null;
-    return this.partial === null ? partial.bytes : null;
-  }
-
-  private onHeader(header: Uint8Array): void {
-    const type = header[0] as number;
-    const length = new DataView(header.buffer, header.byteOffset).getUint32(1);
-    const isValid =
-      type === FRAME.signature
-        ? length === SIGNATURE.length
-        : this.hasSignature && (type === FRAME.list || type === FRAME.single);
-    if (!isValid || length === 0 || length > RECORD_LIMITS.bytesMax)
-      throw notRecords('the bytes have another format');
-    this.type = type;
-    this.neededBytes = length;
-  }
-
-  private onSignature(body: Uint8Array): void {
-    if (String.fromCharCode(...body) !== SIGNATURE) throw notRecords('the bytes have another format');
-    this.hasSignature = true;
   }
 }

@@ -1,10 +1,11 @@
 /** What this service puts into the log, and what it adds to the protocol between replicas. The numbers never change. */
-import { PeerCodec } from '@kvd/log-core';
+import { decodeBatch, PeerCodec } from '@kvd/log-core';
 import {
   bin,
   bool,
   type Codec,
   codec,
+  decodeAs,
   type Decoded,
   errorFields,
   IDEMPOTENCY_KEY_BYTES_MAX,
@@ -16,8 +17,8 @@ import {
   membersRequestCodec,
   type MsgpackWriter,
   type OneOf,
-  REQUEST_BYTES_MAX,
   record,
+  REQUEST_BYTES_MAX,
   str,
   timeoutCodec as timeoutMs,
   uint,
@@ -25,6 +26,7 @@ import {
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
 import { eventChunkCodec, OUTCOME_BYTES_MAX, sessionFields } from '@kvd/protocol/machine';
+import type { Value } from '@kvd/paxos';
 import { pageCodec } from './command-index/index-records.js';
 import type { RecordedMigrations } from './driver/migrations.js';
 import { runsCodec } from './outcomes/outcome-runs.js';
@@ -136,6 +138,12 @@ export const entryCodec = new Union<Entry>('entry', ENTRIES);
 
 /** Tells an encoded entry's type without decoding it. The type's number follows the header of a short array. */
 export const isEventsEntry = (bytes: Uint8Array): boolean => bytes[1] === ENTRIES.events[0];
+
+/** The entries of a slot. Only a batch has any. */
+export const entriesInSlot = (value: Value): readonly Entry[] =>
+  value.type === 'batch'
+    ? decodeBatch(value.bytes).commands.map((bytes) => decodeAs(entryCodec, bytes, 'entry'))
+    : [];
 
 /** A list of commands that were encoded when they were submitted. */
 const encodedCommands: Codec<{ readonly count: number; readonly bytes: Uint8Array }> = codec(

@@ -32,13 +32,7 @@ export class Reader {
     private readonly log: LogHandle,
     private readonly state: Pick<
       MachineState,
-      | 'appliedThrough'
-      | 'awaitsMigration'
-      | 'isFounded'
-      | 'isRestoring'
-      | 'machineIndex'
-      | 'machineVersion'
-      | 'metadata'
+      'appliedThrough' | 'isUsable' | 'machineIndex' | 'machineVersion' | 'metadata'
     >,
     private readonly steadyMs: () => number,
     private readonly whyNotReady: () => string,
@@ -71,7 +65,8 @@ export class Reader {
       this.rounds.add(round);
       this.request(round);
     }
-    if (this.rounds.size === 0 || !this.mayRead) return;
+    if (this.rounds.size === 0) return;
+    if (!this.state.isUsable || this.state.machineVersion === null || !this.log.trust.mayServe) return;
     for (const round of this.rounds)
       if (typeof round.index === 'number' && round.index <= this.state.appliedThrough) this.serve(round);
   }
@@ -89,13 +84,6 @@ export class Reader {
       if (reads.length === 0) this.rounds.delete(round);
       else if (round.index === 'failed') this.request(round);
     }
-  }
-
-  private get mayRead(): boolean {
-    const { isFounded, isRestoring, awaitsMigration, machineVersion } = this.state;
-    return (
-      isFounded && !isRestoring && !awaitsMigration && machineVersion !== null && this.log.trust.mayServe
-    );
   }
 
   private request(round: Round): void {

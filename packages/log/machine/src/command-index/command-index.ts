@@ -26,10 +26,12 @@ import {
   type Page,
   type StoredPage,
 } from './index-files.js';
-import { type AppliedSlot, PAGE_SLOTS, withOutcomesFrom } from './index-records.js';
+import { type AppliedSlot, commandsOf, PAGE_SLOTS, withOutcomesFrom } from './index-records.js';
 import { type IndexRange, through } from '../outcomes/index-set.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { OutcomeTable, REJECTION_BYTES_MAX } from '../outcomes/outcome-runs.js';
+import { nullIfDamaged } from '../files/whole-files.js';
+import { WorkQueue } from '../waiting.js';
 
 /** A page ends when it has PAGE_SLOTS slots, or its commands or its rejections have this many bytes. */
 const PAGE_BYTES = 1024 * 1024;
@@ -110,15 +112,6 @@ function pagesIn(pages: readonly Page[], { previousSlot, slot }: SlotRange): Ope
   });
 }
 
-function mapRecords(pages: readonly Page[], change: (applied: AppliedSlot) => AppliedSlot): readonly Page[] {
-  return pages.map(({ slots, commandBytes }) => ({ commandBytes, slots: slots.map(change) }));
-}
-
-const indexesOf = ({ firstIndex, lastIndex }: Extent): IndexRange => ({
-  first: firstIndex,
-  end: lastIndex + 1,
-});
-
 /** A read error may pass, and so gives up nothing. */
 const isLost = (error: unknown): boolean => isDamage(error) && !isUnreadable(error);
 
@@ -131,6 +124,8 @@ export class CommandIndex {
   lastIndex = 0;
   /** Changes whenever the slots that the files cover do, or the state is replaced. */
   generation = 0;
+  /** The changes of the files run one at a time. */
+  readonly changes = new WorkQueue();
   private readonly files: IndexFiles;
   /** The files that have slots of the log, the oldest first, and the total size of their commands. */
   private chain: IndexedFile[] = [];
@@ -144,8 +139,6 @@ export class CommandIndex {
   private chosenThrough: Slot = 0;
   /** Reads the table of contents of the file in which the log begins. */
   private loading: Promise<void> | null = null;
-  /** The last change of the files. They run one at a time. */
-  private lastChange: Promise<unknown> = Promise.resolve();
 
   constructor(
     files: MachineFiles,
@@ -158,13 +151,17 @@ export class CommandIndex {
   /** Finds the files, once. A crash may have left one that a later file covers, which is passed over. */
   async open(throughSlot: Slot): Promise<void> {
     const existing = [...(await this.files.list())].sort((a, b) => b - a);
-    const summaries = existing.length > UNSAVED_FILES_MAX ? await this.files.readSummaries() : [];
-    const saved = new Map(summaries.map((each) => [each.slot, each]));
+    const summaries = existing.length > UNSAVED_FILES_MAX ? await this.files.summaries.read() : null;
+    const saved = new Map(summaries?.map((each) => [each.slot, each]));
     let wanted = throughSlot;
     for (const slot of existing) {
       if (slot > wanted) continue;
       const summary = saved.get(slot);
-      const file = summary === undefined ? await this.readContentsIfIntact(slot) : { summary, pages: null };
+      const file = summary
+        ? { summary, pages: null }
+        : await this.files.readContents(slot).catch(nullIfDamaged);
+      // The file stays on disk, because a read error may pass.
+      if (file === null) this.reportDamage(slot);
       if (file === null || file.summary.previousSlot >= slot) continue;
       if (summary === undefined) this.unsavedFiles += 1;
       this.chain.push({
@@ -294,6 +291,10 @@ export class CommandIndex {
   private readonly withOutcomes = (applied: AppliedSlot): AppliedSlot =>
     withOutcomesFrom(applied, this.ledger.agreed);
 
+  private withOutcomesIn(pages: readonly Page[]): readonly Page[] {
+    return pages.map(({ slots, commandBytes }) => ({ commandBytes, slots: slots.map(this.withOutcomes) }));
+  }
+
   private async pageFrom(index: number): Promise<readonly AppliedSlot[]> {
     const hasCommand = ({ lastIndex }: Pick<Extent, 'lastIndex'>): boolean => lastIndex >= index;
     for (;;) {
@@ -303,7 +304,7 @@ export class CommandIndex {
       if (file === undefined)
         return this.recent.pages.find((page) => hasCommand(extentOf(page)))?.slots.filter(hasCommand) ?? [];
       const page = (await this.contentsOf(file))?.find(hasCommand);
-      const slots = page && (await this.readPage(file, page));
+      const slots = page && (await this.readPages(file, [page]))?.[0]?.slots;
       if (slots) return slots.filter(hasCommand);
       if (this.chain.includes(file)) return [];
     }
@@ -326,34 +327,19 @@ export class CommandIndex {
 
   /** Rewrites the file, unless it has all outcomes that are agreed by now. */
   private async amend(file: IndexedFile): Promise<void> {
-    const old = await this.pagesOf(file);
-    const pages = mapRecords(old, this.withOutcomes);
+    const old = (await this.readPages(file, (await this.contentsOf(file)) ?? [])) ?? [];
+    const pages = this.withOutcomesIn(old);
     if (pages.every(({ slots }, at) => slots.every((applied, i) => applied === old[at]?.slots[i]))) return;
-    const replacement = this.replace(file, pages);
+    const next: IndexedFile = { summary: file.summary, pages: null };
+    const replacement = this.files
+      .rewrite(file.summary, pages)
+      .then((contents) => (next.pages = file.pages && contents.pages))
+      .finally(() => {
+        this.chain = this.chain.map((each) => (each === file ? next : each));
+        this.generation += 1;
+      });
     file.replacement = replacement.catch(() => undefined);
     await replacement;
-  }
-
-  /** None if the file is lost. */
-  private async pagesOf(file: IndexedFile): Promise<readonly Page[]> {
-    const pages: Page[] = [];
-    for (const page of (await this.contentsOf(file)) ?? []) {
-      const slots = await this.readPage(file, page);
-      if (slots === null) return [];
-      pages.push({ slots, commandBytes: page.commandBytes });
-    }
-    return pages;
-  }
-
-  private async replace(file: IndexedFile, pages: readonly Page[]): Promise<void> {
-    const replacement: IndexedFile = { summary: file.summary, pages: null };
-    try {
-      const contents = await this.files.rewrite(file.summary, pages);
-      if (file.pages !== null) replacement.pages = contents.pages;
-    } finally {
-      this.chain = this.chain.map((each) => (each === file ? replacement : each));
-      this.generation += 1;
-    }
   }
 
   // Unindexed slots
@@ -364,12 +350,11 @@ export class CommandIndex {
     const ranges: SlotRange[] = [];
     this.knownUnindexed = { generation: this.generation, ranges };
     let previousSlot = this.deletedThrough;
-    const onCovered = (covered: SlotRange): void => {
+    const recent = { previousSlot: this.recentAfter, slot: this.recentAfter };
+    for (const covered of [...this.chain.map(({ summary }) => summary), recent]) {
       if (covered.previousSlot > previousSlot) ranges.push({ previousSlot, slot: covered.previousSlot });
       previousSlot = Math.max(previousSlot, covered.slot);
-    };
-    for (const { summary } of this.chain) onCovered(summary);
-    onCovered({ previousSlot: this.recentAfter, slot: this.recentAfter });
+    }
     return ranges;
   }
 
@@ -391,15 +376,10 @@ export class CommandIndex {
     const nextPageSlot = extents[first + pagesMax]?.firstSlot ?? Number.POSITIVE_INFINITY;
     const range = { previousSlot, slot: Math.min(wanted.slot, covered.slot, nextPageSlot - 1) };
     if (range.slot <= previousSlot) return null;
-    if (file === undefined)
-      return { ...range, pages: mapRecords(pagesIn(this.recent.pages, range), this.withOutcomes) };
-    const pages: Page[] = [];
-    for (const page of stored.slice(first, first + pagesMax)) {
-      const slots = await this.readPage(file, page);
-      if (slots === null) return null;
-      pages.push({ slots, commandBytes: page.commandBytes });
-    }
-    return { ...range, pages: mapRecords(pagesIn(pages, range), this.withOutcomes) };
+    const pages = file
+      ? await this.readPages(file, stored.slice(first, first + pagesMax))
+      : this.recent.pages;
+    return pages && { ...range, pages: this.withOutcomesIn(pagesIn(pages, range)) };
   }
 
   /**
@@ -438,7 +418,7 @@ export class CommandIndex {
 
   /** Stores the records of slots that the log on disk has as chosen, unless some are indexed by now. */
   insert(part: IndexPart): Promise<void> {
-    return this.change(async () => {
+    return this.changes.run(async () => {
       const isUnindexed = this.unindexed.some(
         ({ previousSlot, slot }) => previousSlot <= part.previousSlot && part.slot <= slot,
       );
@@ -464,21 +444,21 @@ export class CommandIndex {
    * outcomes that were agreed after they were written.
    */
   flush(slot: Slot): Promise<void> {
-    return this.change(async () => {
+    return this.changes.run(async () => {
       const { agreed, unfiled } = this.ledger;
       const outcomes = new OutcomeTable(
         unfiled.rangesIn(through(this.lastIndex)).flatMap((range) => agreed.runsIn(range)),
       );
       const previousSlot = this.recentAfter;
-      const pages = mapRecords(pagesIn(this.recent.pages, { previousSlot, slot }), this.withOutcomes);
+      const pages = this.withOutcomesIn(pagesIn(this.recent.pages, { previousSlot, slot }));
       const earlier = this.chain.filter(
-        ({ summary }) => outcomes.known.rangesIn(indexesOf(summary)).length > 0,
+        ({ summary }) => outcomes.known.rangesIn(commandsOf(summary)).length > 0,
       );
       if (slot > previousSlot) await this.write({ previousSlot, slot, pages });
       const filed = through(this.storedThrough.index);
       // An old file that cannot be read must not prevent snapshots. The next one tries again.
       for (const file of earlier)
-        await this.amend(file).catch(() => outcomes.delete(indexesOf(file.summary)));
+        await this.amend(file).catch(() => outcomes.delete(commandsOf(file.summary)));
       for (const range of outcomes.known.rangesIn(filed)) this.ledger.onFiled(range);
     });
   }
@@ -498,7 +478,7 @@ export class CommandIndex {
 
   /** Removes all records, because the log has diverged. */
   clear(): Promise<void> {
-    return this.change(async () => {
+    return this.changes.run(async () => {
       this.dropFiles(() => true);
       this.dropRecentThrough(this.indexedThrough);
       await this.files.removeSummaries();
@@ -510,7 +490,7 @@ export class CommandIndex {
 
   /** Removes the files of deleted slots and those that others cover, and saves the summaries of the rest if that is due. */
   tidy(): Promise<void> {
-    return this.change(async () => {
+    return this.changes.run(async () => {
       const used = new Set(this.chain.map(({ summary }) => summary.slot));
       const { unindexed } = this;
       await this.files.removeExcept(
@@ -518,30 +498,19 @@ export class CommandIndex {
           used.has(slot) || unindexed.some((range) => range.previousSlot < slot && slot <= range.slot),
       );
       if (Math.min(this.unsavedFiles, this.chain.length) < UNSAVED_FILES_MAX) return;
-      await this.files.writeSummaries(this.chain.map(({ summary }) => summary));
+      await this.files.summaries.write(this.chain.map(({ summary }) => summary));
       this.unsavedFiles = 0;
     });
   }
 
   /** Verifies and repairs the first file after this slot, and returns its slot. Null if there is none. */
   scrubAfter(afterSlot: Slot): Promise<Slot | null> {
-    return this.change(async () => {
+    return this.changes.run(async () => {
       const file = this.chain.find(({ summary }) => summary.slot > afterSlot);
       if (file === undefined) return null;
       await this.unlessLost(file, () => this.files.scrub(file.summary.slot));
       return file.summary.slot;
     });
-  }
-
-  /** Resolves when the changes that have been requested so far have ended. */
-  get idle(): Promise<unknown> {
-    return this.lastChange;
-  }
-
-  private change<T>(work: () => Promise<T>): Promise<T> {
-    const result = this.lastChange.then(work);
-    this.lastChange = result.catch(() => undefined);
-    return result;
   }
 
   private async contentsOf(file: IndexedFile): Promise<readonly StoredPage[] | null> {
@@ -552,19 +521,15 @@ export class CommandIndex {
     );
   }
 
-  private readPage(file: IndexedFile, page: StoredPage): Promise<readonly AppliedSlot[] | null> {
-    return this.unlessLost(file, () => this.files.readPage(file.summary.slot, page));
-  }
-
-  /** The file stays on disk, because a read error may pass. */
-  private async readContentsIfIntact(slot: Slot): Promise<IndexedFile | null> {
-    try {
-      return await this.files.readContents(slot);
-    } catch (error) {
-      if (!isDamage(error)) throw error;
-      this.reportDamage(slot);
-      return null;
+  /** Null if the file is lost. */
+  private async readPages(file: IndexedFile, stored: readonly StoredPage[]): Promise<readonly Page[] | null> {
+    const pages: Page[] = [];
+    for (const page of stored) {
+      const slots = await this.unlessLost(file, () => this.files.readPage(file.summary.slot, page));
+      if (slots === null) return null;
+      pages.push({ slots, commandBytes: page.commandBytes });
     }
+    return pages;
   }
 
   /** Null if both copies of the file are missing or wrong, or if it was rewritten meanwhile. */

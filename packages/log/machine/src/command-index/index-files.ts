@@ -8,11 +8,18 @@
 import type { Slot } from '@kvd/paxos';
 import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/protocol';
 import { type Block, damaged, decodeBlock, encodeBlockFrame, isDamage, isUnreadable } from '@kvd/storage';
-import type { MachineFiles, ReadableFile } from '../ports.js';
+import type { MachineFiles } from '../ports.js';
 import { type AppliedSlot, pageCodec } from './index-records.js';
-import { numberedFiles } from '../files/numbered-files.js';
 import { UNLIMITED } from '../outcomes/outcome-runs.js';
-import { readBlockAt, withFile, writeFile } from '../files/whole-files.js';
+import {
+  damageOf,
+  nullIfDamaged,
+  numberedFiles,
+  readBlockAt,
+  ValueFile,
+  withFile,
+  writeFile,
+} from '../files/whole-files.js';
 
 const PREFIX = 'commands-';
 const MIRROR_PREFIX = 'mirror-commands-';
@@ -59,11 +66,15 @@ export interface FileContents {
 }
 
 export class IndexFiles {
+  readonly summaries: ValueFile<readonly FileSummary[]>;
+
   /** `onRepaired` is called when one copy of a file has been restored from the other. */
   constructor(
     private readonly files: MachineFiles,
-    private readonly onRepaired: (reason: string) => void,
-  ) {}
+    private readonly onRepaired: (reason: string) => void = () => undefined,
+  ) {
+    this.summaries = new ValueFile(files, { name: SUMMARIES, kind: KIND.summaries, codec: summariesCodec });
+  }
 
   /** The slots that have a file. */
   async list(): Promise<ReadonlySet<Slot>> {
@@ -108,12 +119,13 @@ export class IndexFiles {
   /** Makes both copies of a file intact. @throws StoreError damaged, if a block is damaged in both */
   async scrub(slot: Slot): Promise<void> {
     const copies = await Promise.all(namesOf(slot).map((name) => this.readFile(name)));
-    const blockAt = (position: number): Promise<Block> =>
-      // A file with one unreadable sector still has its other blocks.
-      blockIn(asFile(copies[0] ?? Buffer.of()), position).catch(() => this.readEither(slot, position));
-    const contents = await blockAt(0);
-    const blocks = [contents];
-    for (const { position } of contentsIn(slot, contents).pages) blocks.push(await blockAt(position));
+    const first = copies[0] ?? Buffer.of();
+    const file = {
+      size: first.length,
+      read: async (at: number, length: number) => first.subarray(at, at + length),
+    };
+    // A file with one unreadable sector still has its other blocks.
+    const blocks = await blocksOf(slot, (at) => readBlockAt(file, at).catch(() => this.readEither(slot, at)));
     const intact = Buffer.concat(blocks.map(({ bytes }) => bytes));
     for (const [at, name] of namesOf(slot).entries()) {
       if (copies[at]?.equals(intact) === true) continue;
@@ -126,32 +138,12 @@ export class IndexFiles {
 
   /** Reads every block of every copy, and describes the copies that are damaged. */
   async verify(): Promise<readonly string[]> {
-    const damage: string[] = [];
+    const damage: (string | null)[] = [];
     for (const { name, number: slot } of await this.listCopies()) {
-      try {
-        const { pages } = contentsIn(slot, await this.readBlock(name, 0));
-        for (const { position } of pages) await this.readBlock(name, position);
-      } catch (error) {
-        if (!isDamage(error)) throw error;
-        damage.push(`the file ${name} is damaged: ${error.message}`);
-      }
+      const reading = blocksOf(slot, (at) => this.readBlock(name, at));
+      damage.push(await damageOf(name, reading));
     }
-    return damage;
-  }
-
-  async readSummaries(): Promise<readonly FileSummary[]> {
-    try {
-      return decodeAs(summariesCodec, (await this.readBlock(SUMMARIES, 0)).body, 'files');
-    } catch (error) {
-      if (isDamage(error)) return [];
-      throw error;
-    }
-  }
-
-  writeSummaries(summaries: readonly FileSummary[]): Promise<void> {
-    return writeFile(this.files, SUMMARIES, [
-      encodeBlockFrame(KIND.summaries, encodeAs(summariesCodec, summaries)),
-    ]);
+    return damage.filter((each) => each !== null);
   }
 
   removeSummaries(): Promise<void> {
@@ -170,22 +162,25 @@ export class IndexFiles {
     ];
   }
 
-  private readEither(slot: Slot, position: number): Promise<Block> {
-    return firstIntact(namesOf(slot).map((name) => () => this.readBlock(name, position)));
+  private async readEither(slot: Slot, position: number): Promise<Block> {
+    try {
+      return await this.readBlock(PREFIX + slot, position);
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+      // A copy that cannot be read now may be intact, which is worth more than the damage of the other.
+      return this.readBlock(MIRROR_PREFIX + slot, position).catch((later: unknown) => {
+        throw isUnreadable(error) ? error : later;
+      });
+    }
   }
 
   private readBlock(name: string, position: number): Promise<Block> {
-    return withFile(this.files, name, (file) => blockIn(file, position));
+    return withFile(this.files, name, (file) => readBlockAt(file, position));
   }
 
   /** Reads past the page cache. Null if the file is missing or unreadable. */
-  private async readFile(name: string): Promise<Buffer | null> {
-    try {
-      return await withFile(this.files, name, (file) => file.read(0, file.size), 'disk');
-    } catch (error) {
-      if (isDamage(error)) return null;
-      throw error;
-    }
+  private readFile(name: string): Promise<Buffer | null> {
+    return withFile(this.files, name, (file) => file.read(0, file.size), 'disk').catch(nullIfDamaged);
   }
 }
 
@@ -193,28 +188,11 @@ export const isMirrorFile = (name: string): boolean => name.startsWith(MIRROR_PR
 
 const namesOf = (slot: Slot): readonly string[] => [PREFIX + slot, MIRROR_PREFIX + slot];
 
-function asFile(bytes: Buffer): ReadableFile {
-  return {
-    size: bytes.length,
-    read: async (position, length) => bytes.subarray(position, position + length),
-    close: async () => {},
-  };
-}
-
-async function blockIn(file: ReadableFile, position: number): Promise<Block> {
-  return decodeBlock(await readBlockAt(file, position, file.size), { damagedError: damaged });
-}
-
-async function firstIntact([read, ...others]: readonly (() => Promise<Block>)[]): Promise<Block> {
-  try {
-    return await (read as () => Promise<Block>)();
-  } catch (error) {
-    if (others.length === 0 || !isDamage(error)) throw error;
-    // A copy that cannot be read now may be intact, which is worth more than the damage of the other.
-    return firstIntact(others).catch((later: unknown) => {
-      throw isUnreadable(error) ? error : later;
-    });
-  }
+async function blocksOf(slot: Slot, blockAt: (position: number) => Promise<Block>): Promise<Block[]> {
+  const contents = await blockAt(0);
+  const blocks = [contents];
+  for (const { position } of contentsIn(slot, contents).pages) blocks.push(await blockAt(position));
+  return blocks;
 }
 
 function contentsIn(slot: Slot, { body, bytes }: Block): FileContents {

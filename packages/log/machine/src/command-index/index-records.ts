@@ -1,11 +1,12 @@
 /** The records of the command index, as they are stored in its files and in archives, and sent to peers. */
-import { codec, type Decoded, fields, list, uint } from '@kvd/protocol';
+import { type Codec, type Decoded, list, uint } from '@kvd/protocol';
+import { extendedRecord } from '@kvd/storage';
 import { type IndexRange, IndexSet } from '../outcomes/index-set.js';
 import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec, UNLIMITED } from '../outcomes/outcome-runs.js';
 
 export const PAGE_SLOTS = 256;
 
-const numbering = fields({
+const numbering = {
   slot: uint('slot'),
   /** The indexes of its first and last command. */
   firstIndex: uint('index'),
@@ -14,39 +15,29 @@ const numbering = fields({
   version: uint('version'),
   /** The commands that were not applied, by their positions among all commands of the batch, in ascending order. */
   skipped: list('skipped', UNLIMITED, uint('position')),
-});
+};
 
 /** A slot in which at least one command was applied. All but `outcomes` follows from the log alone. */
 export type AppliedSlot = Decoded<typeof numbering> & { readonly outcomes: readonly OutcomeRun[] };
 
 /** A record without outcomes lacks that field, and so has the format of the releases before 0.10.0. */
-export const slotCodec = codec<AppliedSlot>(
-  (out, applied) => {
-    const hasOutcomes = applied.outcomes.length > 0;
-    out.array(numbering.width + (hasOutcomes ? 1 : 0));
-    numbering.write(out, applied);
-    if (hasOutcomes) runsCodec.write(out, applied.outcomes);
-  },
-  (reader) => {
-    const length = reader.readArrayHeader(numbering.width + 1, 'slot');
-    if (length < numbering.width) reader.refuse('a slot has too few fields');
-    return Object.assign(numbering.read(reader), {
-      outcomes: length > numbering.width ? runsCodec.read(reader) : [],
-    });
-  },
+export const slotCodec: Codec<AppliedSlot> = extendedRecord(
+  'slot',
+  numbering,
+  { outcomes: runsCodec },
+  (): Pick<AppliedSlot, 'outcomes'> => ({ outcomes: [] }),
+  ({ outcomes }) => outcomes.length === 0,
 );
 export const pageCodec = list('slots', PAGE_SLOTS, slotCodec);
 
-export const commandsOf = ({ firstIndex, lastIndex }: AppliedSlot): IndexRange => ({
-  first: firstIndex,
-  end: lastIndex + 1,
+export const commandsOf = (extent: Pick<AppliedSlot, 'firstIndex' | 'lastIndex'>): IndexRange => ({
+  first: extent.firstIndex,
+  end: extent.lastIndex + 1,
 });
 
 /** The commands of the slot whose outcomes the record lacks. */
 export function lackingIn(applied: AppliedSlot): readonly IndexRange[] {
-  const known = new IndexSet();
-  for (const run of applied.outcomes) known.add(rangeOf(run));
-  return known.absentIn(commandsOf(applied));
+  return new IndexSet(applied.outcomes.map(rangeOf)).absentIn(commandsOf(applied));
 }
 
 /** Fills in the outcomes that the record lacks. Returns the same record if `others` has none of them. */

@@ -15,7 +15,7 @@ import {
   type Timer,
 } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
-import { untilAborted } from '../until-aborted.js';
+import { untilAborted } from '../waiting.js';
 import { FIRST_VERSION, MigrationTable, type RecordedMigrations } from './migrations.js';
 import { RestoreFeed } from './restore-feed.js';
 
@@ -38,10 +38,12 @@ export interface EncodedTimer {
 }
 
 /** The machine's part of a snapshot. */
-export interface MachineSnapshot<Chunks> {
+export interface MachineSnapshot<Chunks = SnapshotChunks> {
   readonly chunks: Chunks;
   /** What hash() has returned for that state, or null. */
   readonly hash: string | null;
+  /** The outbox. */
+  readonly unpublished: EncodedEvents[];
 }
 
 /** A failure of the application's machine, as opposed to one of the disk. It stops the replica. */
@@ -278,8 +280,9 @@ export class MachineDriver {
   }
 
   /** @throws MachineError */
-  snapshot(position: StatePosition): MachineSnapshot<SnapshotChunks> {
-    return { hash: this.hashIfAvailable(position), chunks: this.snapshotChunks(position) };
+  snapshot(position: StatePosition): MachineSnapshot {
+    const hash = this.hashIfAvailable(position);
+    return { hash, chunks: this.snapshotChunks(position), unpublished: this.outbox.pending };
   }
 
   /** A program need not hash the states of versions that it has dropped. A failure is reported by the next comparison. */
@@ -320,7 +323,6 @@ export class MachineDriver {
   async restore(
     snapshot: MachineSnapshot<AsyncIterable<Uint8Array>>,
     context: RestoreContext,
-    unpublished: EncodedEvents[] = [],
   ): Promise<void> {
     await this.discard();
     usedMachines.add(this.machine);
@@ -336,7 +338,7 @@ export class MachineDriver {
     this.checkRestored(snapshot.hash, context);
     if (this.hasOwnStorage) await this.files.remove(RESTORING);
     this.index = context.index;
-    this.outbox.reset(context.index, unpublished);
+    this.outbox.reset(context.index, snapshot.unpublished);
     this.baseIndex = context.index;
     this.migratedVersion = context.version;
   }

@@ -1,10 +1,8 @@
 /** The files of a journal, which keeps blocks until a snapshot makes them unnecessary. They are not synced, so any may be lost. */
 import { type Block, type BlockContent, BlockReader, damaged, encodeBlocks } from '@kvd/storage';
 import type { MachineFiles, UnsyncedFile } from '../ports.js';
-import { numberedFiles } from './numbered-files.js';
-import { withFile } from './whole-files.js';
+import { chunksIn, numberedFiles } from './whole-files.js';
 
-const READ_BYTES = 1024 * 1024;
 const FORMAT = {
   magic: Buffer.alloc(0),
   wrongFormatError: () => damaged('not a file of a journal'),
@@ -55,12 +53,7 @@ export class JournalFiles {
 
   private async read(name: string, onBlock: (block: Block) => void): Promise<void> {
     const reader = new BlockReader(FORMAT);
-    await withFile(this.files, name, async (file) => {
-      for (let position = 0; position < file.size; position += READ_BYTES)
-        for (const block of reader.push(
-          await file.read(position, Math.min(READ_BYTES, file.size - position)),
-        ))
-          onBlock(block);
-    });
+    for await (const chunk of chunksIn(this.files, name))
+      for (const block of reader.push(chunk)) onBlock(block);
   }
 }

@@ -1,7 +1,7 @@
 /** Reads the snapshot and the slots of a replica that is not running, and tolerates damage to either. It writes nothing. */
-import { decodeBatch, type LogMaintenance, type ScannedPage } from '@kvd/log-core';
+import type { LogMaintenance, ScannedPage } from '@kvd/log-core';
 import { type SlotEntry, type RecoveredLog, type Slot, type Value, ZERO_BALLOT } from '@kvd/paxos';
-import { decodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
 import { type LogTail, tailOf } from '../recovery/log-tail.js';
@@ -9,13 +9,13 @@ import { ApplyJournal, type JournalContents } from '../outcomes/apply-journal.js
 import { CommandIndex } from '../command-index/command-index.js';
 import { IndexSet } from '../outcomes/index-set.js';
 import { EMPTY_HEAD, type Head, Metadata } from '../metadata/metadata.js';
-import { numberedFiles } from '../files/numbered-files.js';
 import { OutcomeTable } from '../outcomes/outcome-runs.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../snapshots/snapshot-store.js';
-import { entryCodec } from '../wire.js';
+import { entriesInSlot } from '../wire.js';
 import type { Hole, Outcomes, SlotSource } from './source.js';
 import { INITIAL_SNAPSHOT, INITIAL_STATE_REPLACED } from '../snapshots/initial-snapshot.js';
 import { StoredSnapshot } from './stored-snapshot.js';
+import { numberedFiles } from '../files/whole-files.js';
 
 export interface ClosedLog {
   /** Null if nothing of the log can be read. */
@@ -160,10 +160,10 @@ export class ClosedReplica implements SlotSource {
       const page = await asPromise<ScannedPage>((done) =>
         log.scan(slot, storedThrough, PAGE_BYTES_MAX, done),
       );
-      const holes = page.damaged.map((each) => ({
-        slot: each.slot,
-        throughSlot: each.slot,
-        reason: each.reason,
+      const holes = page.damaged.map(({ slot, reason }) => ({
+        slot,
+        throughSlot: slot,
+        reason,
         isDamage: true,
       }));
       if (page.entries.length + holes.length === 0)
@@ -179,9 +179,4 @@ export class ClosedReplica implements SlotSource {
   }
 }
 
-function hasCommands(value: Value): boolean {
-  if (value.type !== 'batch') return false;
-  return decodeBatch(value.bytes).commands.some(
-    (bytes) => 'commands' in decodeAs(entryCodec, bytes, 'entry'),
-  );
-}
+const hasCommands = (value: Value): boolean => entriesInSlot(value).some((entry) => 'commands' in entry);

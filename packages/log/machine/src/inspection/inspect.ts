@@ -5,7 +5,7 @@ import type { SnapshotChunks } from '../machine.js';
 import { NotBackupError, readBackup } from '../recovery/backup-format.js';
 import { createNumberer } from '../state/offline-applier.js';
 import { IndexFiles } from '../command-index/index-files.js';
-import { EMPTY_HEAD, type Head } from '../metadata/metadata.js';
+import { EMPTY_HEAD, type Head, type Metadata } from '../metadata/metadata.js';
 import { headIn } from '../snapshots/snapshot-file.js';
 import { basesOf, metadataOf } from './bases.js';
 import type { ClosedReplica } from './closed-replica.js';
@@ -39,9 +39,12 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
   if (snapshotHead.slot < replica.recovered.truncatedThrough)
     damage.push('the snapshot is missing, or older than the beginning of the log');
   const isStateIntact = damage.length === 0;
-  damage.push(...(await new IndexFiles(files, () => undefined).verify()));
+  damage.push(...(await new IndexFiles(files).verify()));
   const { firstIndex, lastIndex } = await replica.openCommandIndex();
-  const { head, committedIndex, holes } = await readLog(replica);
+  const metadata = await replica.readLatestMetadata();
+  const { committedIndex, holes } = await readLog(replica, metadata, replica.keptThrough);
+  // After the last slot that a recovery would keep, or the last one whose commands can be numbered.
+  const head = metadata !== null && metadata.head.slot >= snapshotHead.slot ? metadata.head : snapshotHead;
   // The slots that a damaged log lacks are reported with it.
   damage.push(
     ...holes.filter((hole) => hole.isDamage && hole.reason !== replica.logDamage).map(describeHole),
@@ -53,7 +56,7 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
       id,
       snapshotIndex: snapshotHead.index,
       firstIndex: replica.isUntruncated ? 1 : firstIndex,
-      committedIndex: Math.max(committedIndex, lastIndex),
+      committedIndex: Math.max(snapshotHead.index, committedIndex, lastIndex),
       recoverable:
         isStateIntact &&
         configurations.length > 0 &&
@@ -72,12 +75,7 @@ export async function inspectSource(source: SlotSource): Promise<LogInspection> 
   for (const base of bases) if (((await base.snapshot?.verify()) ?? null) === null) intact.push(base);
   const latest = intact.at(-1);
   const metadata = latest === undefined ? null : await metadataOf(latest);
-  const number = metadata && createNumberer(metadata);
-  const holes: Hole[] = [];
-  for await (const found of source.slots(source.truncatedThrough + 1, source.committedThrough)) {
-    if (isHole(found)) addHole(holes, found);
-    else if (found.slot - 1 === metadata?.head.slot) number?.(found);
-  }
+  const { holes } = await readLog(source, metadata, source.committedThrough);
   const head = metadata?.head ?? EMPTY_HEAD;
   const first = intact.find((base) => base.head.slot >= source.truncatedThrough)?.head ?? head;
   return describe(head, {
@@ -94,37 +92,25 @@ export async function inspectSource(source: SlotSource): Promise<LogInspection> 
   });
 }
 
-interface LogContents {
-  /** After the last slot that a recovery would keep, or the last one whose commands can be numbered. */
-  readonly head: Head;
-  readonly committedIndex: number;
-  /** Adjacent ones are merged. */
-  readonly holes: readonly Hole[];
-}
-
-async function readLog(replica: ClosedReplica): Promise<LogContents> {
-  const { snapshotHead, committedThrough } = replica;
-  const metadata = await replica.readLatestMetadata();
+/** Reads the log through this slot, and applies to the metadata what continues it. Adjacent holes are merged. */
+async function readLog(
+  source: SlotSource,
+  metadata: Metadata | null,
+  throughSlot: Slot,
+): Promise<{ readonly committedIndex: number; readonly holes: readonly Hole[] }> {
   const number = metadata && createNumberer(metadata);
-  const nextSlot = (): Slot | null => metadata && metadata.head.slot + 1;
   const holes: Hole[] = [];
-  let committedIndex = snapshotHead.index;
-  for await (const found of replica.slots(replica.truncatedThrough + 1, replica.keptThrough)) {
-    if (isHole(found)) addHole(holes, found);
-    else if (found.slot === nextSlot()) {
-      const lastIndex = number?.(found)?.lastIndex ?? 0;
-      if (found.slot <= committedThrough) committedIndex = Math.max(committedIndex, lastIndex);
-    }
+  let committedIndex = 0;
+  for await (const found of source.slots(source.truncatedThrough + 1, throughSlot)) {
+    const last = holes.at(-1);
+    if (!isHole(found)) {
+      const applied = found.slot - 1 === metadata?.head.slot ? number?.(found) : null;
+      if (applied && found.slot <= source.committedThrough) committedIndex = applied.lastIndex;
+    } else if (last?.throughSlot === found.slot - 1 && last.isDamage === found.isDamage)
+      holes[holes.length - 1] = { ...last, throughSlot: found.throughSlot };
+    else holes.push(found);
   }
-  const head = metadata !== null && metadata.head.slot >= snapshotHead.slot ? metadata.head : snapshotHead;
-  return { head, committedIndex, holes };
-}
-
-function addHole(holes: Hole[], hole: Hole): void {
-  const last = holes.at(-1);
-  if (last?.throughSlot === hole.slot - 1 && last.isDamage === hole.isDamage)
-    holes[holes.length - 1] = { ...last, throughSlot: hole.throughSlot };
-  else holes.push(hole);
+  return { committedIndex, holes };
 }
 
 function describeHole({ slot, throughSlot, reason }: Hole): string {

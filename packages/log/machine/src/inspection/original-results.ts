@@ -4,6 +4,7 @@ import { decodeEvent, decodeValue, encodeValue, type Outcome, splitEvents } from
 import type { DraftFile, MachineFiles } from '../ports.js';
 import { readRecords, writeRecords } from '../records.js';
 import type { ChangedCommand, CommandEffects } from './results.js';
+import { chunksIn } from '../files/whole-files.js';
 
 const NAME = 'original-results';
 
@@ -40,7 +41,7 @@ export class OriginalResults {
   async finish(): Promise<void> {
     await this.flush();
     await this.draft?.commit(NAME);
-    if (this.draft !== null) this.stored = readRecords(this.chunks());
+    if (this.draft !== null) this.stored = readRecords(chunksIn(this.scratch, NAME));
   }
 
   /** Copies the result now, because a later command may change it. */
@@ -71,15 +72,6 @@ export class OriginalResults {
       if (!record) return null;
       if ('result' in record) return [record.result, Buffer.concat(pieces)];
       pieces.push(record);
-    }
-  }
-
-  private async *chunks(): AsyncGenerator<Uint8Array> {
-    const file = await this.scratch.open(NAME);
-    try {
-      for (let at = 0; at < file.size; at += PAGE_BYTES_MAX) yield await file.read(at, PAGE_BYTES_MAX);
-    } finally {
-      await file.close();
     }
   }
 }

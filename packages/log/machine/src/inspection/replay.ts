@@ -1,6 +1,6 @@
 /** Brings a new machine to a state of a source or a backup. It only restores and applies: no timer fires. */
 import { Readable } from 'node:stream';
-import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { KvdError } from '@kvd/protocol';
 import type { Outcome } from '@kvd/protocol/machine';
 import { damaged } from '@kvd/storage';
 import type { LogEntry } from '../api.js';
@@ -10,11 +10,11 @@ import type { MachineFiles } from '../ports.js';
 import { BACKUP_MAGIC, readBackup } from '../recovery/backup-format.js';
 import { writeFile } from '../files/whole-files.js';
 import { createOfflineApplier } from '../state/offline-applier.js';
-import { inBlocks, MachineDriver, MachineError } from '../driver/machine-driver.js';
+import { MachineDriver, MachineError } from '../driver/machine-driver.js';
 import type { Metadata } from '../metadata/metadata.js';
 import { contradiction } from '../outcomes/outcome-ledger.js';
 import { OutcomeTable } from '../outcomes/outcome-runs.js';
-import { captureMetadata, encodeSnapshot, findHash, machineBytesIn } from '../snapshots/snapshot-file.js';
+import { capture, machineBytesIn } from '../snapshots/snapshot-file.js';
 import type { EncodedCommand } from '../wire.js';
 import { type Base, type Bases, basesOf, bySlot, checkSameLineage, intactMetadataOf } from './bases.js';
 import { effectsOf, OriginalResults } from './original-results.js';
@@ -103,10 +103,10 @@ async function restore(driver: MachineDriver, base: Base): Promise<Metadata> {
   const metadata = await intactMetadataOf(base);
   if (snapshot === null) driver.requireUnused();
   else {
-    const hash = await findHash(snapshot.blocks());
+    const hash = (await snapshot.summarize()).hash || null;
     const chunks = machineBytesIn(snapshot.blocks());
     try {
-      await driver.restore({ chunks, hash }, { index, version }, metadata.unpublished.splice(0));
+      await driver.restore({ chunks, hash, unpublished: metadata.unpublished.splice(0) }, { index, version });
     } finally {
       // A restore that fails may not have read to the end, which would close the file.
       await chunks.return(undefined);
@@ -253,11 +253,10 @@ function backupOf(driver: MachineDriver, metadata: Metadata): Readable {
       'KVD_STORAGE',
       'there is no state to back up: the cluster had not begun to accept commands',
     );
-  const snapshot = driver.snapshot({ index, version });
-  const machineBlocks = inBlocks(snapshot.chunks, PAGE_BYTES_MAX);
+  const { blocks } = capture(metadata, driver.snapshot({ index, version }));
   async function* chunks(): AsyncGenerator<Buffer> {
     yield Buffer.from(BACKUP_MAGIC);
-    yield* encodeSnapshot(captureMetadata(metadata, driver.outbox.pending), machineBlocks, snapshot.hash);
+    yield* blocks;
   }
   return Readable.from(chunks(), { objectMode: false });
 }

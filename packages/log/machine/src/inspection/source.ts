@@ -1,5 +1,4 @@
 /** What the tools read: the chosen slots of one lineage, and states from which they can be applied. A closed replica is such a source, and so is an archive. */
-import { decodeBatch } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
@@ -7,7 +6,7 @@ import { createNumberer } from '../state/offline-applier.js';
 import { type AppliedSlot, commandsOf, lackingIn, slotCodec } from '../command-index/index-records.js';
 import type { Metadata } from '../metadata/metadata.js';
 import { OutcomeTable } from '../outcomes/outcome-runs.js';
-import { entryCodec } from '../wire.js';
+import { entriesInSlot } from '../wire.js';
 import type { StoredSnapshot } from './stored-snapshot.js';
 
 export interface SourceSlot {
@@ -75,13 +74,9 @@ async function lateOutcomesAfter(source: SlotSource, slot: Slot): Promise<Outcom
   const known = lateOutcomes.get(source);
   if (known !== undefined && known.slot <= slot) return known.outcomes;
   const outcomes = new OutcomeTable();
-  for await (const found of source.slots(slot + 1, source.committedThrough)) {
-    if (isHole(found) || found.value.type !== 'batch') continue;
-    for (const bytes of decodeBatch(found.value.bytes).commands) {
-      const entry = decodeAs(entryCodec, bytes, 'entry');
+  for await (const found of source.slots(slot + 1, source.committedThrough))
+    for (const entry of isHole(found) ? [] : entriesInSlot(found.value))
       if (entry.type === 'late-outcomes') outcomes.add(entry.outcomes);
-    }
-  }
   lateOutcomes.set(source, { slot, outcomes });
   return outcomes;
 }
@@ -106,12 +101,7 @@ export async function* numberedSlots(
   }
 }
 
-/** Like numberedSlots(), for a caller that needs only the metadata. Returns the hole that has ended it, or null. */
-export async function advance(
-  source: SlotSource,
-  metadata: Metadata,
-  throughSlot?: Slot,
-): Promise<Hole | null> {
-  for await (const found of numberedSlots(source, metadata, throughSlot)) if (isHole(found)) return found;
-  return null;
+/** Like numberedSlots(), for a caller that needs only the metadata. */
+export async function advance(source: SlotSource, metadata: Metadata, throughSlot?: Slot): Promise<void> {
+  for await (const _ of numberedSlots(source, metadata, throughSlot));
 }

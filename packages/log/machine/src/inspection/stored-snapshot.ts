@@ -1,13 +1,14 @@
 /** A snapshot or a backup in a file that may be damaged in any part. */
-import { type Block, isDamage } from '@kvd/storage';
+import type { Block } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { readBackup } from '../recovery/backup-format.js';
 import type { Head, Metadata } from '../metadata/metadata.js';
-import { headIn, readBlocks, salvageMetadata } from '../snapshots/snapshot-file.js';
+import { blocksIn, headIn, metadataIn, type SnapshotSummary, summaryOf } from '../snapshots/snapshot-file.js';
+import { damageOf, nullIfDamaged } from '../files/whole-files.js';
 
 export class StoredSnapshot {
-  private verdict: Promise<string | null> | undefined;
+  private summary: Promise<SnapshotSummary> | undefined;
 
   private constructor(
     readonly name: string,
@@ -16,14 +17,7 @@ export class StoredSnapshot {
   ) {}
 
   static ofFile(files: MachineFiles, name: string): StoredSnapshot {
-    return new StoredSnapshot(name, async function* blocks(): AsyncGenerator<Block> {
-      const file = await files.open(name);
-      try {
-        yield* readBlocks(file);
-      } finally {
-        await file.close();
-      }
-    });
+    return new StoredSnapshot(name, () => blocksIn(files, name));
   }
 
   /** @param read returns the bytes of a backup, anew at each call */
@@ -42,29 +36,18 @@ export class StoredSnapshot {
   }
 
   /** Each call returns a new copy. Null if the metadata is damaged. */
-  readMetadata(): Promise<Metadata | null> {
-    return salvageMetadata(this.blocks()).catch(nullIfDamaged);
+  async readMetadata(): Promise<Metadata | null> {
+    return (await metadataIn(this.blocks(), true).catch(nullIfDamaged))?.metadata ?? null;
   }
 
-  /** Reads the whole file, once. Returns what is wrong with it, or null. */
+  /** Reads the whole file, once. @throws StoreError damaged */
+  summarize(): Promise<SnapshotSummary> {
+    this.summary ??= summaryOf(this.blocks());
+    return this.summary;
+  }
+
+  /** Returns what is wrong with the file, or null. */
   verify(): Promise<string | null> {
-    this.verdict ??= this.readAll();
-    return this.verdict;
+    return damageOf(this.name, this.summarize());
   }
-
-  private async readAll(): Promise<string | null> {
-    try {
-      const blocks = this.blocks();
-      while ((await blocks.next()).done !== true);
-      return null;
-    } catch (error) {
-      if (!isDamage(error)) throw error;
-      return `the file ${this.name} is damaged: ${error.message}`;
-    }
-  }
-}
-
-function nullIfDamaged(error: unknown): null {
-  if (isDamage(error)) return null;
-  throw error;
 }

@@ -19,8 +19,7 @@ import { type BlockContent, encodeBlocks } from '@kvd/storage';
 import { Outbox } from '../events/outbox.js';
 import { OutboxRecordWriter, RecoveredOutbox } from '../events/outbox-records.js';
 import type { MachineFiles } from '../ports.js';
-import { numberedFiles } from '../files/numbered-files.js';
-import { writeFile } from '../files/whole-files.js';
+import { numberedFiles, writeFile } from '../files/whole-files.js';
 import { JournalFiles } from '../files/journal-files.js';
 import { ALL } from './index-set.js';
 import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec } from './outcome-runs.js';
@@ -138,7 +137,7 @@ export class ApplyJournal {
     for (const run of runs) this.unwrittenVotes.push(run);
   }
 
-  saveDisputed(votes: readonly OutcomeRun[]): Promise<void> {
+  saveDisputed(votes: readonly OutcomeRun[]): Promise<unknown> {
     const name = `${DISPUTED_PREFIX}1`;
     if (votes.length === 0) return this.files.remove(name);
     return writeFile(this.files, name, [encodeBlocks([...blocksOf(KIND.votes, votes)])]);

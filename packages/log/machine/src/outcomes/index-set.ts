@@ -26,6 +26,10 @@ export class IndexSet {
   /** Ascending, and not adjacent. */
   private readonly ranges: { readonly first: number; end: number }[] = [];
 
+  constructor(ranges: readonly IndexRange[] = []) {
+    for (const range of ranges) this.add(range);
+  }
+
   /** One more than the highest index, or 0. */
   get end(): number {
     return this.ranges.at(-1)?.end ?? 0;

@@ -21,6 +21,7 @@ import {
   type RecordedOutcome,
   REJECTION_BYTES_MAX,
 } from './outcome-runs.js';
+import { WorkQueue } from '../waiting.js';
 
 /** Outcomes that are in the index stay here too, up to this size. A lagging peer may ask for them after the log is truncated. */
 const CACHED_BYTES = 1024 * 1024;
@@ -39,8 +40,8 @@ export class OutcomeLedger {
   uncounted = 0;
   /** A vote that is known to differ from another outcome, until it is confirmed or the state is replaced. */
   disputedIndex: number | null = null;
+  readonly writes = new WorkQueue();
   private unjournaled = 0;
-  private savingDispute = Promise.resolve();
 
   constructor(
     private readonly journal: ApplyJournal,
@@ -80,14 +81,7 @@ export class OutcomeLedger {
     if (index === this.disputedIndex) return;
     this.disputedIndex = index;
     const runs = index === null ? [] : this.votes.runsIn(at(index));
-    this.savingDispute = this.savingDispute
-      .then(() => this.journal.saveDisputed(runs))
-      .catch(() => undefined);
-  }
-
-  /** Resolves when nothing is being written. */
-  get idle(): Promise<void> {
-    return this.savingDispute;
+    void this.writes.run(() => this.journal.saveDisputed(runs));
   }
 
   /** Takes those of the range's outcomes that are new here, and ends the votes that they confirm. */
@@ -156,7 +150,7 @@ export class OutcomeLedger {
     this.forgetAfter(trustedThrough);
     this.journal.forgetRecovered();
     this.setDisputed(null);
-    await Promise.all([this.journal.removeBefore(this.rotate(0)), this.idle]);
+    await Promise.all([this.journal.removeBefore(this.rotate(0)), this.writes.idle]);
   }
 }
 

@@ -15,11 +15,10 @@ import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import { lackingIn, slotCodec } from '../command-index/index-records.js';
 import { ALL, type IndexRange, IndexSet, through } from '../outcomes/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
-import { numberedFiles } from '../files/numbered-files.js';
 import type { OutcomeAgreement } from '../peers/outcome-agreement.js';
 import { type OutcomeRun, rejectionBytesOf } from '../outcomes/outcome-runs.js';
 import { entryCodec, type Response } from '../wire.js';
-import { writeFile } from '../files/whole-files.js';
+import { numberedFiles, writeFile } from '../files/whole-files.js';
 
 const OWED_PREFIX = 'owed-from-';
 const LOOK_UP_MS = 400;

@@ -32,7 +32,7 @@ export async function* readBackup(chunks: SnapshotChunks): AsyncGenerator<Block>
         `the stream must yield bytes, but a chunk is of type ${typeof chunk}`,
       );
     // The reader keeps the chunk, whose source may reuse it.
-    for (const { bytes } of reader.push(Buffer.from(chunk))) yield verifier.verify(bytes);
+    for (const block of reader.push(Buffer.from(chunk))) yield verifier.verify(block);
   }
   if (!reader.hasMagic) throw new NotBackupError('it ends early, or is not a backup of kvd/log');
   if (!verifier.isComplete) throw damaged('it ends early');

@@ -35,13 +35,12 @@ import {
 import { CLUSTER_VERSION_MIN, encodeAs, isBelowMinimum, KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
-import type { MachineFiles, ReadableFile } from '../ports.js';
+import type { MachineFiles } from '../ports.js';
 import { APPLIED_PREFIX, ApplyJournal, copyOutcomes, DISPUTED_PREFIX } from '../outcomes/apply-journal.js';
 import { RESTORING } from '../driver/machine-driver.js';
 import { type Head, Metadata } from '../metadata/metadata.js';
-import { numberedFiles } from '../files/numbered-files.js';
-import { withFile, writeFile } from '../files/whole-files.js';
-import { readBlocks, readMetadata, withHead } from '../snapshots/snapshot-file.js';
+import { chunksIn, numberedFiles, withFile, writeFile } from '../files/whole-files.js';
+import { blocksIn, readMetadata, withHead } from '../snapshots/snapshot-file.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../snapshots/snapshot-store.js';
 import { entryCodec, isEventsEntry } from '../wire.js';
 import { readBackup } from './backup-format.js';
@@ -158,7 +157,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   await copyOtherFiles(files, replica);
   if (snapshot !== undefined) {
     const chain = replayed.head.slot === snapshotSlot ? replayed.chain : null;
-    await withFile(files, snapshot.name, (file) => writeSnapshot(readBlocks(file), replica, chain));
+    await writeSnapshot(blocksIn(files, snapshot.name), replica, chain);
   }
   return { index: head.index, configuration: latestOf(configurations) };
 }
@@ -252,7 +251,7 @@ async function* runsOf(
 async function copyOtherFiles(files: MachineFiles, replica: NewReplica): Promise<void> {
   for (const name of await files.list())
     if (![SNAPSHOT_PREFIX, APPLIED_PREFIX, DISPUTED_PREFIX].some((prefix) => name.startsWith(prefix)))
-      await withFile(files, name, (file) => writeFile(replica.files, name, chunksOf(file)));
+      await writeFile(replica.files, name, chunksIn(files, name));
   await copyOutcomes(files, replica.files);
 }
 
@@ -268,9 +267,4 @@ async function writeSnapshot(
   await writeFile(replica.files, FIRST_SNAPSHOT, withHead(blocks, changeHead, chain));
   // A machine's own storage may be of another lineage, which no index reveals. So the next start restores it.
   await writeFile(replica.files, RESTORING, []);
-}
-
-async function* chunksOf(file: ReadableFile): AsyncGenerator<Buffer> {
-  for (let position = 0; position < file.size; position += PAGE_BYTES_MAX)
-    yield await file.read(position, PAGE_BYTES_MAX);
 }

@@ -2,7 +2,7 @@
 import type { Slot } from '@kvd/paxos';
 import { messageOf } from '@kvd/protocol';
 import { isDamage } from '@kvd/storage';
-import { readBlocks } from './snapshot-file.js';
+import { blocksIn } from './snapshot-file.js';
 import type { StateParts } from './state-parts.js';
 
 export class FileScrubber {
@@ -26,35 +26,23 @@ export class FileScrubber {
   }
 
   private async *scrub(afterSlot: Slot): AsyncGenerator<void> {
-    yield* this.scrubSnapshot();
-    for (
-      let slot = await this.scrubIndexAfter(afterSlot);
-      slot !== null;
-      slot = await this.scrubIndexAfter(slot)
-    )
-      yield;
-  }
-
-  private async scrubIndexAfter(slot: Slot): Promise<Slot | null> {
     const { queue, commands } = this.state;
-    return queue.isClosed ? null : commands.scrubAfter(slot);
+    yield* this.scrubSnapshot();
+    for (let slot: Slot | null = afterSlot; !queue.isClosed; yield) {
+      slot = await commands.scrubAfter(slot);
+      if (slot === null) return;
+    }
   }
 
   private async *scrubSnapshot(): AsyncGenerator<void> {
-    const { snapshots } = this.state;
+    const { snapshots, ports } = this.state;
     const stored = snapshots.latest;
     if (stored === null) return;
     try {
-      const file = await this.state.ports.files.open(stored.name, 'disk');
-      try {
+      for await (const _ of blocksIn(ports.files, stored.name, 'disk')) {
+        yield;
         // A newer snapshot makes this one irrelevant, and the open file would keep its space.
-        for (
-          const blocks = readBlocks(file);
-          snapshots.latest === stored && (await blocks.next()).done !== true;
-        )
-          yield;
-      } finally {
-        await file.close();
+        if (snapshots.latest !== stored) return;
       }
     } catch (error) {
       if (!isDamage(error)) throw error;

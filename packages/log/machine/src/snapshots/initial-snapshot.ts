@@ -10,23 +10,23 @@
  *
  * The file has the format of a snapshot, and only the version of its head is used. The log is not truncated for it.
  */
-import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { messageOf } from '@kvd/protocol';
 import { isDamage } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
-import { withFile, writeFile } from '../files/whole-files.js';
-import { iterateUntilAborted } from '../until-aborted.js';
-import { inBlocks, MachineError } from '../driver/machine-driver.js';
+import { writeFile } from '../files/whole-files.js';
+import { MachineError } from '../driver/machine-driver.js';
 import { FIRST_VERSION } from '../driver/migrations.js';
 import { EMPTY_HEAD, Metadata } from '../metadata/metadata.js';
 import {
-  captureMetadata,
-  encodeSnapshot,
+  blocksIn,
+  type Capture,
+  capture,
   readMetadata,
   type SnapshotSummary,
   summaryOf,
 } from './snapshot-file.js';
 import type { SnapshotLoader } from './snapshot-loader.js';
-import { release, type SnapshotWriter } from './snapshot-writer.js';
+import type { SnapshotWriter } from './snapshot-writer.js';
 import type { StateParts } from './state-parts.js';
 
 export const INITIAL_SNAPSHOT = 'initial-snapshot';
@@ -106,7 +106,7 @@ export class InitialSnapshot {
     if (isFounder || driver.index !== 0) return true;
     if (this.isExcluded) return false;
     this.isExcluded = true;
-    queue.run(() => writeFile(ports.files, INITIAL_STATE_REPLACED, [])).catch(() => undefined);
+    void queue.run(() => writeFile(ports.files, INITIAL_STATE_REPLACED, []));
     ports.onWarning?.(
       `the machine's first snapshot() differs from that of replica ${founders.join(' and ')}, whose state the new cluster begins with, and replaces this one. The file kvd-log/snapshots/${INITIAL_SNAPSHOT} keeps the former state`,
     );
@@ -127,7 +127,7 @@ export class InitialSnapshot {
     if (this.knownSummary === null && !this.isWriting) {
       const checksum = this.writer.error === '' ? 2 ** 32 + log.recovered.identity.replicaId : 0;
       this.knownSummary = 'reading';
-      void withFile(files, INITIAL_SNAPSHOT, summaryOf)
+      void summaryOf(blocksIn(files, INITIAL_SNAPSHOT))
         .catch(() => ({ checksum, hash: '', bytes: 0 }))
         .then((summary) => (this.knownSummary = summary));
     }
@@ -139,8 +139,11 @@ export class InitialSnapshot {
     const { driver } = this.parts;
     try {
       const chunks = driver.snapshotChunks({ index: 0, version: FIRST_VERSION });
-      const machineBlocks = iterateUntilAborted(inBlocks(chunks, PAGE_BYTES_MAX), driver.abandoned.signal);
-      await this.write(UNMIGRATED_SNAPSHOT, FIRST_VERSION, machineBlocks, null);
+      const snapshot = { chunks, hash: null, unpublished: [] };
+      await this.write(
+        UNMIGRATED_SNAPSHOT,
+        capture(metadataAt(FIRST_VERSION), snapshot, driver.abandoned.signal),
+      );
     } catch (error) {
       driver.abandoned.signal.throwIfAborted();
       this.parts.ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
@@ -174,15 +177,13 @@ export class InitialSnapshot {
     this.isWanted = false;
     if (!isDue) return;
     try {
-      const { chunks, hash } = driver.snapshot({ index: 0, version });
-      const machineBlocks = iterateUntilAborted(
-        inBlocks(chunks, PAGE_BYTES_MAX, this.chunkCheckOf(chunks)),
-        this.writer.abandoned.signal,
-      );
+      const snapshot = { ...driver.snapshot({ index: 0, version }), unpublished: [] };
+      const { signal } = this.writer.abandoned;
+      const captured = capture(metadataAt(version), snapshot, signal, this.chunkCheckOf(snapshot.chunks));
       this.isWriting = true;
       void queue.run(async () => {
         try {
-          await this.write(INITIAL_SNAPSHOT, version, machineBlocks, hash);
+          await this.write(INITIAL_SNAPSHOT, captured);
           if (driver.hasOwnStorage && driver.hasMigrations) await ports.files.remove(UNMIGRATED_SNAPSHOT);
         } catch (error) {
           this.onFailure(error);
@@ -220,18 +221,14 @@ export class InitialSnapshot {
     };
   }
 
-  private async write(
-    name: string,
-    version: number,
-    machineBlocks: AsyncIterableIterator<Uint8Array>,
-    hash: string | null,
-  ): Promise<void> {
-    const metadata = captureMetadata(new Metadata({ ...EMPTY_HEAD, version }));
+  private async write(name: string, captured: Capture): Promise<void> {
     try {
-      await writeFile(this.parts.ports.files, name, encodeSnapshot(metadata, machineBlocks, hash));
+      await writeFile(this.parts.ports.files, name, captured.blocks);
     } catch (error) {
-      await release({ machineBlocks });
+      await captured.release();
       throw error;
     }
   }
 }
+
+const metadataAt = (version: number): Metadata => new Metadata({ ...EMPTY_HEAD, version });

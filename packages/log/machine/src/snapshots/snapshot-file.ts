@@ -10,23 +10,25 @@
  * The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
  */
 import { crc32 } from 'node:zlib';
-import { decodeAs, encodeAs, identifier, list, record, uint } from '@kvd/protocol';
+import { decodeAs, encodeAs, identifier, list, PAGE_BYTES_MAX, record, uint } from '@kvd/protocol';
 import { ChunkReader, chunksOf, type EncodedEvents } from '@kvd/protocol/machine';
 import {
   type Block,
   type BlockContent,
   BLOCK_HEADER_BYTES,
   damaged,
-  decodeBlock,
   encodeBlockFrame,
   encodeBlocks,
   Hash64,
 } from '@kvd/storage';
+import type { ReadSource } from '@kvd/log-core';
 import { readBlockAt } from '../files/whole-files.js';
-import type { ReadableFile } from '../ports.js';
+import type { MachineFiles, ReadableFile } from '../ports.js';
 import { SNAPSHOT_BLOCK_BYTES_MAX } from '../wire.js';
 import { jumpsCodec } from '../metadata/index-jumps.js';
 import { type Head, headCodec, Metadata } from '../metadata/metadata.js';
+import { inBlocks, type MachineSnapshot } from '../driver/machine-driver.js';
+import { untilAborted } from '../waiting.js';
 
 const KIND = {
   head: 1,
@@ -62,9 +64,9 @@ const indexCodec = uint('index');
 const endCodec = uint('checksum');
 
 /** The blocks of the metadata and the outbox as they are now. */
-export function captureMetadata(
+function captureMetadata(
   { head, sessions, clients, ids, jumps, chain, skipChecksum, publishedIndex }: Metadata,
-  unpublished: readonly EncodedEvents[] = [],
+  unpublished: readonly EncodedEvents[],
 ): readonly BlockContent[] {
   const blocks: BlockContent[] = [{ kind: KIND.head, body: encodeAs(headCodec, head) }];
   const { all } = sessions;
@@ -84,7 +86,33 @@ export function captureMetadata(
   return blocks;
 }
 
-export async function* encodeSnapshot(
+/** The blocks of a state as it was at one moment. The machine's chunks are read only as the blocks are. */
+export interface Capture {
+  readonly blocks: AsyncIterable<Buffer>;
+  /** Ends the machine's chunks early. Never rejects. */
+  release(): Promise<unknown>;
+}
+
+/** `abandoned` ends the wait for the machine's chunks. `checkWanted` and `blockBytes` are those of inBlocks(). */
+export function capture(
+  metadata: Metadata,
+  { chunks, hash, unpublished }: MachineSnapshot,
+  abandoned?: AbortSignal,
+  checkWanted?: () => void,
+  blockBytes = PAGE_BYTES_MAX,
+): Capture {
+  const source = inBlocks(chunks, blockBytes, checkWanted);
+  const next = (): ReturnType<typeof source.next> => untilAborted(source.next(), abandoned);
+  const end: typeof next = () => untilAborted(source.return(undefined), abandoned);
+  const machineBlocks = { [Symbol.asyncIterator]: () => ({ next, return: end }) };
+  return {
+    blocks: encodeSnapshot(captureMetadata(metadata, unpublished), machineBlocks, hash),
+    // The iteration is begun first, because the `finally` of a generator runs only then.
+    release: () => Promise.allSettled([next(), end()]),
+  };
+}
+
+async function* encodeSnapshot(
   metadata: readonly BlockContent[],
   machineBlocks: AsyncIterable<Uint8Array>,
   hash: string | null,
@@ -121,14 +149,12 @@ export class SnapshotVerifier {
   constructor(public checksum = 0) {}
 
   /** @throws StoreError damaged */
-  verify(bytes: Buffer): Block {
-    if (this.isComplete || bytes.length < BLOCK_HEADER_BYTES)
-      throw damaged('a block is misplaced or incomplete');
-    const block = decodeBlock(bytes, { damagedError: damaged });
+  verify(block: Block): Block {
+    if (this.isComplete) throw damaged('a block follows the end');
     this.isComplete = block.kind === KIND.end;
     if (this.isComplete && decodeAs(endCodec, block.body, 'end') !== this.checksum)
       throw damaged('a block is missing or out of order');
-    this.checksum = withBlock(this.checksum, bytes);
+    this.checksum = withBlock(this.checksum, block.bytes);
     return block;
   }
 }
@@ -146,10 +172,24 @@ export async function* readBlocks(
 ): AsyncGenerator<Block & BlockPosition> {
   const verifier = new SnapshotVerifier(from.checksum);
   for (let { offset } = from; !verifier.isComplete;) {
-    const bytes = await readBlockAt(file, offset, SNAPSHOT_BLOCK_BYTES_MAX);
     const { checksum } = verifier;
-    yield { ...verifier.verify(bytes), offset, checksum };
-    offset += bytes.length;
+    const block = verifier.verify(await readBlockAt(file, offset, SNAPSHOT_BLOCK_BYTES_MAX));
+    yield { ...block, offset, checksum };
+    offset += block.bytes.length;
+  }
+}
+
+/** Keeps the file open for as long as the iteration lasts. @throws StoreError damaged */
+export async function* blocksIn(
+  files: MachineFiles,
+  name: string,
+  source?: ReadSource,
+): AsyncGenerator<Block> {
+  const file = await files.open(name, source);
+  try {
+    yield* readBlocks(file);
+  } finally {
+    await file.close();
   }
 }
 
@@ -161,49 +201,33 @@ export interface SnapshotSummary {
   readonly bytes: number;
 }
 
-/** @throws StoreError damaged */
-export async function summaryOf(file: ReadableFile): Promise<SnapshotSummary> {
-  const summary = { checksum: 0, hash: '', bytes: file.size };
-  for await (const block of readBlocks(file)) {
-    summary.checksum = block.checksum;
-    summary.hash ||= hashIn(block) ?? '';
+/** Verifies the blocks to their end. @throws StoreError damaged */
+export async function summaryOf(blocks: AsyncIterable<Block>): Promise<SnapshotSummary> {
+  const summary = { checksum: 0, hash: '', bytes: 0 };
+  for await (const { kind, body, bytes } of blocks) {
+    if (kind === KIND.hash) summary.hash ||= body.toString('hex');
+    if (kind !== KIND.end) summary.checksum = withBlock(summary.checksum, bytes);
+    summary.bytes += bytes.length;
   }
   return summary;
 }
 
-interface StoredMetadata {
-  readonly metadata: Metadata;
-  /** Where the machine's bytes begin. */
-  readonly end: BlockPosition;
+/** Reads the metadata. `end` is the block after it, with which the machine's bytes begin. @throws StoreError damaged */
+export function readMetadata(file: ReadableFile): Promise<{ metadata: Metadata; end?: BlockPosition }> {
+  return metadataIn(readBlocks(file));
 }
 
-/** Reads the metadata, and the block after it. @throws StoreError damaged */
-export async function readMetadata(file: ReadableFile): Promise<StoredMetadata> {
-  const { metadata, last } = await metadataIn(readBlocks(file));
-  return { metadata, end: { offset: last?.offset ?? 0, checksum: last?.checksum ?? 0 } };
-}
-
-/** Like readMetadata(), but if the snapshot has an extension, no damage to the machine's bytes affects it. */
-export async function salvageMetadata(blocks: AsyncIterable<Block>): Promise<Metadata> {
-  async function* throughExtension(): AsyncGenerator<Block> {
-    for await (const block of blocks) {
-      yield block;
-      if (block.kind === KIND.extension) return;
-    }
-  }
-  return (await metadataIn(throughExtension())).metadata;
-}
-
-/** `last` is the last block that it has read. */
-async function metadataIn<B extends Block>(
+/** With `isSalvage` it ends at the extension, if there is one, so that no damage to the machine's bytes affects it. */
+export async function metadataIn<B extends Block>(
   blocks: AsyncIterable<B>,
-): Promise<{ readonly metadata: Metadata; readonly last: B | null }> {
+  isSalvage = false,
+): Promise<{ metadata: Metadata; end?: B }> {
   let metadata = new Metadata();
-  let last: B | null = null;
+  let end: B | undefined;
   const outbox = new ChunkReader();
   for await (const block of blocks) {
     const { kind, body } = block;
-    last = block;
+    end = block;
     if (kind === KIND.head) metadata = new Metadata(decodeAs(headCodec, body, 'head'));
     else if (kind === KIND.clients) metadata.clients.load(body);
     else if (kind === KIND.ids) metadata.ids.load(body);
@@ -218,27 +242,16 @@ async function metadataIn<B extends Block>(
       const { chain, retentionMs, oldestMs } = decodeAs(extensionCodec, body, 'extension');
       metadata.chain = new Hash64(chain.a, chain.b);
       Object.assign(metadata.ids, { retentionMs, oldestMs });
+      if (isSalvage) break;
     } else break;
   }
   metadata.ids.expire(metadata.head.clusterMs);
-  return { metadata, last };
+  return { metadata, ...(end && { end }) };
 }
 
 /** Null for any block but the first. */
 export function headIn({ kind, body }: Block): Head | null {
   return kind === KIND.head ? decodeAs(headCodec, body, 'head') : null;
-}
-
-/** The digest of the machine's hash() in this block, or null if it is of another kind. */
-export function hashIn({ kind, body }: Block): string | null {
-  return kind === KIND.hash ? Buffer.from(body).toString('hex') : null;
-}
-
-/** Reads no further than the machine's first block. */
-export async function findHash(blocks: AsyncIterable<Block>): Promise<string | null> {
-  for await (const block of blocks)
-    if (block.kind === KIND.hash || block.kind === KIND.machine) return hashIn(block);
-  return null;
 }
 
 export async function* machineBytesIn(blocks: AsyncIterable<Block>): AsyncGenerator<Uint8Array> {

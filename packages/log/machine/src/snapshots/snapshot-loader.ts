@@ -6,18 +6,18 @@
  * a machine that has diverged or is in doubt goes back.
  */
 import { type Divergence, type Done, type SnapshotInstaller, SnapshotRefusedError } from '@kvd/log-core';
-import { asBuffer, damaged, isDamage } from '@kvd/storage';
+import { asBuffer, BLOCK_HEADER_BYTES, damaged, decodeBlock, isDamage } from '@kvd/storage';
 import type { DraftFile, ReadableFile } from '../ports.js';
 import { Metadata } from '../metadata/metadata.js';
 import type { ReplayBase } from '../metadata/replay-guard.js';
 import {
   type BlockPosition,
-  hashIn,
   headIn,
-  readBlocks,
   machineBytesIn,
+  readBlocks,
   readMetadata,
   SnapshotVerifier,
+  summaryOf,
 } from './snapshot-file.js';
 import type { SnapshotWriter } from './snapshot-writer.js';
 import type { StateParts } from './state-parts.js';
@@ -78,14 +78,13 @@ export class SnapshotLoader {
   }
 
   /** Gives the machine the bytes that begin at `from`. @throws MachineError, StoreError */
-  async restore(file: ReadableFile, from: BlockPosition, metadata: Metadata): Promise<void> {
+  async restore(file: ReadableFile, from: BlockPosition | undefined, metadata: Metadata): Promise<void> {
     const { driver, queue } = this.parts;
     const { index, version } = metadata.head;
     // The first pass only verifies, so that a damaged snapshot leaves the machine as it is.
-    let hash: string | null = null;
-    for await (const block of queue.untilCanceled(readBlocks(file, from))) hash ??= hashIn(block);
+    const hash = (await summaryOf(queue.untilCanceled(readBlocks(file, from)))).hash || null;
     const chunks = queue.untilCanceled(machineBytesIn(readBlocks(file, from)));
-    await driver.restore({ chunks, hash }, { index, version }, metadata.unpublished.splice(0));
+    await driver.restore({ chunks, hash, unpublished: metadata.unpublished.splice(0) }, { index, version });
   }
 
   private adopt(metadata: Metadata, base: ReplayBase): void {
@@ -103,7 +102,8 @@ export class SnapshotLoader {
     let draft: DraftFile | undefined;
     let lastStep = Promise.resolve();
     const write = async (block: Uint8Array): Promise<void> => {
-      const head = headIn(verifier.verify(asBuffer(block)));
+      if (block.length < BLOCK_HEADER_BYTES) throw damaged('a block is incomplete');
+      const head = headIn(verifier.verify(decodeBlock(asBuffer(block), { damagedError: damaged })));
       if (head !== null && !guard.mayInstall(head))
         throw new SnapshotRefusedError(`the snapshot may be followed by commands of version ${head.version}`);
       draft ??= await ports.files.createDraft();
@@ -146,7 +146,7 @@ export class SnapshotLoader {
     await (divergence?.isLogIntact === false
       ? commands.clear()
       : commands.flushAll(this.parts.appliedThrough));
-    await snapshots.commit(draft);
+    await draft.commit(snapshots.nextName());
   }
 
   private async install(divergence: Divergence | null): Promise<void> {

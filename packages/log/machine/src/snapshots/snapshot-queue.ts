@@ -2,23 +2,15 @@
 import type { Done } from '@kvd/log-core';
 import { StoreError } from '@kvd/storage';
 import { MachineError } from '../driver/machine-driver.js';
+import { WorkQueue } from '../waiting.js';
 
-export class SnapshotQueue {
+export class SnapshotQueue extends WorkQueue {
   /** Incremented to cancel the writing of a snapshot. */
   generation = 0;
   isClosed = false;
-  /** Resolves when all work that has been queued so far has ended. */
-  idle = Promise.resolve();
 
-  constructor(private readonly onMachineFailure: (error: MachineError) => void) {}
-
-  run<T>(work: () => Promise<T>): Promise<T> {
-    const result = this.idle.then(work);
-    this.idle = result.then(
-      () => undefined,
-      () => undefined,
-    );
-    return result;
+  constructor(private readonly onMachineFailure: (error: MachineError) => void) {
+    super();
   }
 
   /** Passes the result to the log. A failure of the machine stops the replica instead. */

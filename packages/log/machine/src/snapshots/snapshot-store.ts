@@ -3,12 +3,12 @@ import { type SnapshotReader, SnapshotRefusedError } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { KvdError, messageOf } from '@kvd/protocol';
 import { isDamage, type StoreError } from '@kvd/storage';
-import type { DraftFile, MachinePorts } from '../ports.js';
+import type { MachinePorts } from '../ports.js';
 import type { Head } from '../metadata/metadata.js';
-import { numberedFiles } from '../files/numbered-files.js';
 import { readBlocks } from './snapshot-file.js';
 import type { SnapshotQueue } from './snapshot-queue.js';
 import type { SnapshotSchedule } from './snapshot-schedule.js';
+import { numberedFiles, writeFile } from '../files/whole-files.js';
 
 export const PREFIX = 'snapshot-';
 
@@ -60,31 +60,25 @@ export class SnapshotStore {
     }
   }
 
-  /** `checkWanted` throws if a later snapshot may have been committed meanwhile. */
-  async write(
-    blocks: AsyncIterable<Uint8Array>,
-    checkWanted: () => void,
-  ): Promise<{ readonly name: string; readonly bytes: number }> {
-    const draft = await this.ports.files.createDraft();
-    let bytes = 0;
-    try {
-      for await (const block of blocks) {
-        await draft.append(block);
-        bytes += block.length;
-      }
-      checkWanted();
-      return { name: await this.commit(draft), bytes };
-    } finally {
-      await draft.discard();
-    }
+  /** Fails once that generation of the queue has ended, because a later snapshot may have been committed meanwhile. */
+  async write(head: Head, blocks: AsyncIterable<Uint8Array>, generation: number): Promise<void> {
+    let name = '';
+    const nameIfWanted = (): string => {
+      this.queue.checkWanted(generation);
+      return (name = this.nextName());
+    };
+    const bytes = await writeFile(
+      this.ports.files,
+      nameIfWanted,
+      this.queue.untilCanceled(blocks, generation),
+    );
+    this.onStored(name, head, bytes);
   }
 
-  /** Makes the draft the latest snapshot, and returns its name. */
-  async commit(draft: DraftFile): Promise<string> {
+  /** A file that gets this name is the latest snapshot. */
+  nextName(): string {
     this.lastNumber += 1;
-    const name = PREFIX + this.lastNumber;
-    await draft.commit(name);
-    return name;
+    return PREFIX + this.lastNumber;
   }
 
   async removeOlder(): Promise<void> {

@@ -1,18 +1,15 @@
 /** Captures the state for a snapshot, and writes it while applying continues. */
 import type { Done } from '@kvd/log-core';
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
-import { iterateUntilAborted } from '../until-aborted.js';
 import type { JournalPosition } from '../outcomes/apply-journal.js';
-import { inBlocks, MachineError } from '../driver/machine-driver.js';
+import { MachineError } from '../driver/machine-driver.js';
 import type { Head, Metadata } from '../metadata/metadata.js';
-import { captureMetadata, encodeSnapshot } from './snapshot-file.js';
+import { type Capture, capture } from './snapshot-file.js';
 import type { StateParts } from './state-parts.js';
 
 /** A snapshot that is not on disk yet. */
-interface CapturedSnapshot {
+interface CapturedSnapshot extends Capture {
   readonly head: Head;
-  readonly blocks: AsyncIterable<Uint8Array>;
-  readonly machineBlocks: AsyncIterableIterator<Uint8Array>;
   readonly journalPosition: JournalPosition;
 }
 
@@ -39,18 +36,11 @@ export class SnapshotWriter {
     const { generation } = queue;
     const startMs = ports.monotonicMs();
     try {
-      const { chunks, hash } = driver.snapshot({ index, version });
-      const machineBlocks = iterateUntilAborted(
-        inBlocks(chunks, this.blockBytes, () => queue.checkWanted(generation)),
-        this.abandoned.signal,
-      );
+      const snapshot = driver.snapshot({ index, version });
+      const checkWanted = (): void => queue.checkWanted(generation);
       this.captured = {
+        ...capture(metadata, snapshot, this.abandoned.signal, checkWanted, this.blockBytes),
         head: { ...metadata.head },
-        blocks: queue.untilCanceled(
-          encodeSnapshot(captureMetadata(metadata, driver.outbox.pending), machineBlocks, hash),
-          generation,
-        ),
-        machineBlocks,
         journalPosition: outcomes.rotate(index),
       };
     } catch (error) {
@@ -76,7 +66,7 @@ export class SnapshotWriter {
     const { queue } = this.parts;
     queue.generation += 1;
     this.captured = null;
-    if (captured !== null) void queue.run(() => release(captured));
+    if (captured !== null) void queue.run(() => captured.release());
   }
 
   /** A failure of the disk or the machine leaves the state in memory intact. So the log only sees that nothing has become durable. */
@@ -86,14 +76,13 @@ export class SnapshotWriter {
       // Otherwise nearly every file of the index would have to be written again, for its last outcomes.
       await this.parts.settleOutcomes(captured.head.index);
       await commands.flush(captured.head.slot);
-      const { name, bytes } = await snapshots.write(captured.blocks, () => queue.checkWanted(generation));
-      snapshots.onStored(name, captured.head, bytes);
+      await snapshots.write(captured.head, captured.blocks, generation);
       guard.base = 'snapshot';
       this.error = '';
       await snapshots.removeOlder();
       await journal.removeBefore(captured.journalPosition);
     } catch (error) {
-      await release(captured);
+      await captured.release();
       if (generation === queue.generation) this.onFailure(error);
     }
     // The next snapshot tries again.
@@ -106,9 +95,4 @@ export class SnapshotWriter {
     this.parts.ports.trace.event('error', 'snapshot-write-failed', { error: this.error });
     if (error instanceof MachineError) this.onMachineFailure(error);
   }
-}
-
-/** Ends the iteration of a snapshot early. It is begun first, because the `finally` of a generator runs only then. */
-export async function release({ machineBlocks }: Pick<CapturedSnapshot, 'machineBlocks'>): Promise<void> {
-  await Promise.allSettled([machineBlocks.next(), machineBlocks.return?.()]);
 }

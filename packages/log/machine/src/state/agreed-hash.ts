@@ -7,14 +7,13 @@
  */
 import type { StateDigest } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
-import { type Decoded, decodeAs, encodeAs, record, str, uint } from '@kvd/protocol';
-import { damaged, decodeBlock, encodeBlockFrame, isDamage } from '@kvd/storage';
+import { type Decoded, record, str, uint } from '@kvd/protocol';
 import { Contradiction } from '../outcomes/outcome-ledger.js';
-import { withFile, writeFile } from '../files/whole-files.js';
+import { ValueFile } from '../files/whole-files.js';
 import type { MachineFiles } from '../ports.js';
+import { WorkQueue } from '../waiting.js';
 
 const FILE = 'agreed-hash';
-const BLOCK_KIND = 1;
 const agreementCodec = record('agreement', {
   slot: uint('slot'),
   index: uint('index'),
@@ -24,19 +23,16 @@ const agreementCodec = record('agreement', {
 
 export class AgreedHash {
   last: Decoded<typeof agreementCodec> = { slot: 0, index: 0, chain: '', contents: '' };
-  /** Resolves when nothing is being written. */
-  idle = Promise.resolve();
+  readonly writes = new WorkQueue();
+  private readonly file: ValueFile<AgreedHash['last']>;
 
-  constructor(private readonly files: MachineFiles) {}
+  constructor(files: MachineFiles) {
+    this.file = new ValueFile(files, { name: FILE, kind: 1, codec: agreementCodec });
+  }
 
   /** Without an intact file, no replay is compared. */
   async recover(): Promise<void> {
-    try {
-      const bytes = await withFile(this.files, FILE, (file) => file.read(0, file.size));
-      this.last = decodeAs(agreementCodec, decodeBlock(bytes, { damagedError: damaged }).body, 'agreement');
-    } catch (error) {
-      if (!isDamage(error)) throw error;
-    }
+    this.last = (await this.file.read()) ?? this.last;
   }
 
   /** If the disk fails, the file keeps an earlier agreement. */
@@ -44,13 +40,7 @@ export class AgreedHash {
     if (contents === null || index === this.last.index) return;
     const agreement = { slot, index, chain, contents };
     this.last = agreement;
-    const write = async (): Promise<void> => {
-      if (agreement === this.last)
-        await writeFile(this.files, FILE, [
-          encodeBlockFrame(BLOCK_KIND, encodeAs(agreementCodec, agreement)),
-        ]);
-    };
-    this.idle = this.idle.then(write).catch(() => undefined);
+    void this.writes.run(async () => (agreement === this.last ? this.file.write(agreement) : undefined));
   }
 
   /** Returns the error for a digest after `last.slot` that contradicts the agreement. Another hash chain means other commands. */

@@ -13,13 +13,12 @@ import type {
   StateMachine,
 } from '@kvd/log-core';
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
-import type { ClusterMs } from '@kvd/protocol';
+import { type ClusterMs, messageOf } from '@kvd/protocol';
 import type { Machine } from '../machine.js';
 import type { MachineOptions, MachinePorts } from '../ports.js';
 import { ApplyJournal } from '../outcomes/apply-journal.js';
 import type { ClientSessions } from '../deduplication/client-sessions.js';
 import { CommandIndex } from '../command-index/command-index.js';
-import { ContentHasher } from '../driver/content-hasher.js';
 import { RecentEvents } from '../events/published-events.js';
 import type { IdTable } from '../deduplication/id-table.js';
 import { from } from '../outcomes/index-set.js';
@@ -59,7 +58,7 @@ export class MachineState implements StateMachine, StateParts {
   readonly initial: InitialSnapshot;
   readonly recentEvents = new RecentEvents();
   readonly sessionIdleMs: number;
-  private readonly hasher: ContentHasher;
+  private hasHashFailed = false;
   private applier: SlotApplier;
   /** The tables that reloads have replaced, until the metadata has caught up with the machine. */
   private readonly earlierIds: IdTable[] = [];
@@ -111,7 +110,6 @@ export class MachineState implements StateMachine, StateParts {
     );
     this.loader = new SnapshotLoader(this, this.writer, (metadata) => this.onLoaded(metadata));
     this.initial = new InitialSnapshot(this, this.loader, this.writer);
-    this.hasher = new ContentHasher(this.driver, ports);
     this.applier = this.createApplier();
   }
 
@@ -160,7 +158,7 @@ export class MachineState implements StateMachine, StateParts {
     this.writer.cancel();
     return queue.idle.then(async () => {
       this.journal.rotate();
-      await Promise.all([commands.idle, this.outcomes.idle, this.agreedHash.idle]);
+      await Promise.all([commands.changes.idle, this.outcomes.writes.idle, this.agreedHash.writes.idle]);
     });
   }
 
@@ -201,9 +199,23 @@ export class MachineState implements StateMachine, StateParts {
 
   hashContents(isLatestSlot: boolean): ContentHash {
     if (!this.driver.hasHash || !this.isFounded) return { type: 'none' };
-    return this.isAtSlotBoundary
-      ? this.hasher.hash(this.metadata.head, isLatestSlot)
-      : { type: 'unavailable' };
+    const { index, version, preparedVersion } = this.metadata.head;
+    // In an earlier process, a later slot may have migrated a machine with its own storage.
+    if (!this.isAtSlotBoundary || (preparedVersion > version && !isLatestSlot))
+      return { type: 'unavailable' };
+    try {
+      const hex = this.driver.hash({ index, version });
+      this.hasHashFailed = false;
+      return hex === null ? { type: 'none' } : { type: 'computed', hex };
+    } catch (error) {
+      // All replicas call hash() at the same index, and must not stop together for it.
+      if (!this.hasHashFailed) {
+        this.ports.onWarning?.(`${messageOf(error)}; the state is not compared`);
+        this.ports.trace.event('error', 'hash-failed', { error: messageOf(error) });
+      }
+      this.hasHashFailed = true;
+      return { type: 'unavailable' };
+    }
   }
 
   onAgreed(slot: Slot, index: number, digest: StateDigest): void {
@@ -237,7 +249,7 @@ export class MachineState implements StateMachine, StateParts {
   }
 
   /** True while the state has a shape that the program has dropped, as in a new cluster or an old backup. */
-  get awaitsMigration(): boolean {
+  private get awaitsMigration(): boolean {
     return this.driver.hasMigrations && this.version < this.driver.oldestVersion;
   }
 
@@ -264,6 +276,11 @@ export class MachineState implements StateMachine, StateParts {
   /** True once the cluster has its first version and its initial state. */
   get isFounded(): boolean {
     return this.metadata.head.version > 0 && !this.metadata.isFounding;
+  }
+
+  /** True if the machine has a state of this cluster, in a shape that the program knows. */
+  get isUsable(): boolean {
+    return this.isFounded && !this.isRestoring && !this.awaitsMigration;
   }
 
   get isRestoring(): boolean {
@@ -360,7 +377,7 @@ export class MachineState implements StateMachine, StateParts {
       return step.value;
     } catch (cause) {
       // The machine's own storage has those commands now, and the next start would not apply them again.
-      if (cause instanceof Contradiction) this.queue.run(() => this.driver.discard()).catch(() => undefined);
+      if (cause instanceof Contradiction) void this.queue.run(() => this.driver.discard());
       this.onFailure(
         cause instanceof MachineError ? cause : new MachineError(`slot ${slot} cannot be applied`, { cause }),
       );

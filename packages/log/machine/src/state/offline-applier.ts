@@ -1,8 +1,7 @@
 /** Applies the slots of a log that is not running: no caller waits for an outcome, and nothing is written. */
-import { decodeBatch } from '@kvd/log-core';
 import type { SlotEntry } from '@kvd/paxos';
-import { decodeAs, KvdError } from '@kvd/protocol';
-import { type EncodedCommand, entryCodec } from '../wire.js';
+import { KvdError } from '@kvd/protocol';
+import { type EncodedCommand, entriesInSlot } from '../wire.js';
 import type { Machine } from '../machine.js';
 import { JournalContents } from '../outcomes/apply-journal.js';
 import type { AppliedSlot } from '../command-index/index-records.js';
@@ -68,10 +67,8 @@ export function appliedCommandsOf(
   { slot, firstIndex, lastIndex, skipped }: AppliedSlot,
   batch: Uint8Array,
 ): readonly EncodedCommand[] {
-  const all = decodeBatch(batch).commands.flatMap((bytes) => {
-    const entry = decodeAs(entryCodec, bytes, 'entry');
-    return 'commands' in entry ? entry.commands : [];
-  });
+  const entries = entriesInSlot({ type: 'batch', bytes: batch });
+  const all = entries.flatMap((entry) => ('commands' in entry ? entry.commands : []));
   const positions = new Set(skipped);
   const applied = positions.size === 0 ? all : all.filter((_, position) => !positions.has(position));
   if (applied.length === lastIndex - firstIndex + 1) return applied;
