@@ -319,8 +319,8 @@ finds(
 finds(
   'a task starts as soon as its replica leads',
   /^leader-task/,
-  inReplica(({ mode, log }) =>
-    Object.defineProperty(mode.type === 'running' ? mode.leaderTerm : {}, 'current', {
+  inReplica(({ service, log }) =>
+    Object.defineProperty(service?.leaderTerm ?? {}, 'current', {
       get: () => log.internals.node.leadingBallot?.counter ?? 0,
     }),
   ),

@@ -2,6 +2,7 @@
  * What the replicated log shares with its clients: errors, limits, cluster versions, membership and the MessagePack
  * codecs. It knows no keys, jobs or tokens; those are in `@kvd/store-protocol`.
  */
+export * from './abort.js';
 export * from './copies.js';
 export * from './errors.js';
 export * from './membership/change-progress.js';
@@ -14,6 +15,7 @@ export { unsupportedPlatformReason } from './platforms.js';
 export * from './cluster-version.js';
 export * from './capacity-reserve.js';
 export * from './fifo.js';
+export * from './partition-point.js';
 export * from './msgpack/codec.js';
 export { BufferPool, isPooled, release, retain } from './msgpack/buffer-pool.js';
 export { identifier } from './msgpack/identifier-codec.js';

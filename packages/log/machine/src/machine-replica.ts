@@ -43,15 +43,15 @@ import { SentGroups } from './calls/sent-groups.js';
 import type { RemoteClient, Respond, SessionRequest } from './clients/client-submitter.js';
 import { LogClock } from './log-clock.js';
 import type { Machine } from './machine.js';
-import { type WithoutMachine, withoutMachine } from './machine-mode.js';
 import { CHECK_THE_PROGRAM, MachineService, placeOf } from './machine-service.js';
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { checkRecovered } from './recovery-check.js';
-import { createRequest, isCaughtUp, type MachineRequest, sendRequest } from './requests.js';
+import { isCaughtUp, MachineRequest, sendRequest } from './requests.js';
 import { checkMachine, MachineError } from './driver/machine-driver.js';
 import { MachineState } from './state/machine-state.js';
 import { newSessionId } from './deduplication/sessions.js';
 import { machinePeerCodec, type Message, type Request } from './wire.js';
+import { Waiters } from './waiting.js';
 
 /** How long stop() waits for pending calls. */
 const STOP_GRACE_MS = 1_000;
@@ -65,7 +65,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   readonly log: ReplicatedLog;
   private readonly handle: LogHandle;
   readonly clock: LogClock;
-  mode: MachineService | WithoutMachine;
+  /** Null on a witness, and once the machine has failed or the replica is stopping, so that it is never called again. */
+  service: MachineService | null;
   observer: StateObserver | null = null;
   private readonly leaderTasks: LeaderTasks;
   private readonly stopNotices: StopNotices;
@@ -75,8 +76,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private hasStarted = false;
   private failure: KvdError | null = null;
   private stopping: { readonly reason: Error | undefined; readonly done: Promise<void> } | null = null;
-  /** What start() and stop() wait for. The conditions are checked whenever the main loop resumes the service. */
-  private waiters: { readonly isDone: () => boolean; readonly resolve: () => void }[] = [];
+  /** What start() and stop() wait for. The conditions are checked whenever the main loop resumes the service. A failure ends the waits. */
+  private readonly waiters = new Waiters();
 
   /** Loads the latest snapshot. It fails as soon as `signal` fires. */
   static async open<Command, Result>(
@@ -95,7 +96,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       ports,
       sent,
       () => replica.handle.slots,
-      async (index) => (replica.mode.type === 'running' ? replica.mode.agreement.settle(index) : undefined),
+      async (index) => replica.service?.agreement.settle(index),
       (error) => replica.fail(error),
     );
     const cancel = (): void => {
@@ -144,22 +145,21 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     this.stopNotices = new StopNotices(this.log);
     this.memberChanges = new MemberChanges(this.handle, ports.steadyMs, this.stopNotices, whyNotReady);
     this.clock = new LogClock(this.log, ports, () => state?.metadata.head.timeMs ?? 0);
-    this.mode =
-      state === null
-        ? withoutMachine('witness')
-        : new MachineService({
-            log: this.handle,
-            state,
-            sent,
-            options,
-            ports,
-            clock: this.clock,
-            whyNotReady,
-            observer: () => this.observer,
-            onUnrepairedIndex: (message) => this.onUnrepaired('index', message),
-            fail: (error) => this.fail(error),
-          });
-    this.leaderTasks = new LeaderTasks(ports, () => this.mode.term);
+    this.service =
+      state &&
+      new MachineService({
+        log: this.handle,
+        state,
+        sent,
+        options,
+        ports,
+        clock: this.clock,
+        whyNotReady,
+        observer: () => this.observer,
+        onUnrepairedIndex: (message) => this.onUnrepaired('index', message),
+        fail: (error) => this.fail(error),
+      });
+    this.leaderTasks = new LeaderTasks(ports, () => this.service?.leaderTerm.current ?? 0);
   }
 
   private createListeners(): ReplicaListeners {
@@ -196,12 +196,14 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private createService(): LogService {
     return {
       codec: machinePeerCodec,
-      onForwarded: (_from, { forwardId, request }: ForwardedRequest<Request>, sink) =>
-        this.handle.requests.add(createRequest(this.handle, sink, forwardId, request, true)),
+      onForwarded: (_from, { forwardId, request }: ForwardedRequest<Request>, sink) => {
+        const { requests } = this.handle;
+        requests.add(new MachineRequest(sink, forwardId, request, true, requests.outstanding));
+      },
       handleAsLeader: (pending: MachineRequest) => {
         const { request } = pending;
         if (request.type !== 'mutate') this.handle.requests.confirm(pending);
-        else if (pending.changesSettings || !this.mode.holdsCommands)
+        else if (pending.changesSettings || this.service?.holdsCommands === false)
           this.handle.requests.propose(pending, request.command);
         else this.handle.requests.postpone(pending);
       },
@@ -224,24 +226,24 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         this.clock.tick();
         this.stopNotices.tick();
         this.memberChanges.tick();
-        this.mode.onTick();
+        this.service?.onTick();
       },
       resumeQueuedWork: () => {
-        this.mode.resumeQueuedWork();
+        this.service?.resumeQueuedWork();
         this.leaderTasks.pump();
-        if (this.waiters.length > 0) this.checkWaiters();
+        if (this.waiters.all.length > 0) this.waiters.check();
       },
       onApplied: (entry) => {
-        this.mode.onApplied();
+        this.service?.submitter.onApplied();
         this.ports.onApplied?.(entry);
       },
-      onStateReplaced: () => this.mode.onStateReplaced(),
+      onStateReplaced: () => this.service?.onStateReplaced(),
       onStateDistrusted: (_reason, divergence) => {
-        if (divergence !== undefined && this.state !== null) this.mode.onDiverged(divergence);
+        if (divergence !== undefined) this.service?.onDiverged(divergence);
       },
       describeDivergence: (divergence) =>
         `the same commands have left it in another state than the majority ${placeOf(divergence)}. ${CHECK_THE_PROGRAM}`,
-      slotUrgency: () => (this.waiters.length > 0 || this.mode.awaitsSlots ? 'apply' : 'none'),
+      slotUrgency: () => (this.waiters.all.length > 0 || this.service?.awaitsSlots ? 'apply' : 'none'),
       retainFrom: () =>
         Math.min(
           this.state !== null && this.state.retainBytes > 0
@@ -253,8 +255,9 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       onSnapshotWanted: () => {
         if (this.state !== null) this.state.schedule.isWanted = true;
       },
-      scrub: (afterSlot, done) => this.mode.scrub(afterSlot, done),
-      onPeerMessage: (from, message: Message) => this.mode.onPeerMessage(from, message),
+      scrub: (afterSlot, done) =>
+        this.service === null ? done(true) : void this.service.scrubber.step(afterSlot).then(done),
+      onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
     };
   }
 
@@ -270,7 +273,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     log.start();
     // A state that has diverged is replaced, and not replayed.
     const needsReplay = (): boolean => handle.trust.divergence === null && !handle.serving.isStateBehindLog;
-    await this.until(() => state === null || state.appliedThrough >= chosenThrough || !needsReplay());
+    await this.waiters.until(() => state === null || state.appliedThrough >= chosenThrough || !needsReplay());
     if (this.failure !== null) throw this.failure;
     if (state !== null && handle.trust.divergence === null) checkRecovered(handle, state);
     // A reader finds out if that has failed.
@@ -320,7 +323,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   /** True if a remote client should send its calls here. */
   get servesClients(): boolean {
-    return this.stopping === null && this.mode.type === 'running' && isCaughtUp(this.handle);
+    return this.stopping === null && this.service !== null && isCaughtUp(this.handle);
   }
 
   /** @throws KvdError */
@@ -356,17 +359,16 @@ export class MachineReplica<Command = unknown, Result = unknown> {
    * Why: a replica that was restored from another cluster's files has chosen slots that are not this cluster's.
    */
   get whyNotArchivable(): string | null {
-    const { log, mode } = this;
-    const { trust } = log.handle;
-    if (mode.type !== 'running')
-      return mode.type === 'witness' ? 'a witness keeps no state' : 'this replica is stopping';
+    const { trust } = this.handle;
+    if (this.state === null) return 'a witness keeps no state';
+    if (this.service === null) return 'this replica is stopping';
     if (!trust.mayShareLog) return "the other replicas have not confirmed this replica's history";
     return trust.refusal?.message ?? null;
   }
 
   /** The last slot whose record is final, for recordsOf(). 0 on a witness, and once the log is closed. */
   get recordedThrough(): Slot {
-    return this.mode.type === 'running' ? this.mode.recordedThrough : 0;
+    return this.service?.recordedThrough ?? 0;
   }
 
   /**
@@ -374,7 +376,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
    * says which commands were rejected. @throws if the disk fails
    */
   async recordsOf(fromSlot: Slot, throughSlot: Slot): Promise<ReadonlyMap<Slot, Uint8Array>> {
-    return this.mode.type === 'running' ? this.mode.archive.read(fromSlot, throughSlot) : new Map();
+    return this.service?.archive.read(fromSlot, throughSlot) ?? new Map();
   }
 
   /** Sends one membership request of any kind. */
@@ -401,7 +403,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   private requireService(): MachineService {
     this.checkOpen();
-    if (this.mode.type === 'running') return this.mode;
+    if (this.service !== null) return this.service;
     throw new KvdError(
       'KVD_BAD_REQUEST',
       'a witness keeps no state; submit, read and back up at another replica',
@@ -415,13 +417,15 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   status(): MachineStatus {
     const status = this.log.status();
     const { id, clusterId, role, reason, leader, ready, catchingUp = '', members } = status;
-    const { mode } = this;
+    const { service } = this;
     return {
       id,
       clusterId,
       role,
       reason:
-        this.closeReason?.message ?? status.whyNotReady ?? (reason || catchingUp || mode.pendingUpgrade),
+        this.closeReason?.message ??
+        status.whyNotReady ??
+        (reason || catchingUp || (service?.pendingUpgrade ?? '')),
       leader,
       ready: ready && catchingUp === '' && this.failure === null,
       index: this.state?.index ?? 0,
@@ -430,13 +434,13 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       snapshotError: this.state?.writer.error ?? '',
       version: this.state?.version ?? 0,
       idRetentionMs: this.state?.metadata.ids.retentionMs ?? IDEMPOTENCY_TTL_MS,
-      pendingCommands: mode.pendingCommands,
+      pendingCommands: service?.submitter.pendingCommands ?? 0,
       members: members.map((member) => ({
         id: member.id,
         address: member.address,
         role: member.role,
         connected: member.connected,
-        version: member.connected ? mode.newestVersionOf(member) : null,
+        version: member.connected && service !== null ? service.versions.newestOf(member) : null,
         lagCommands: this.ports.lagOf?.(member.id) ?? null,
       })),
     };
@@ -463,15 +467,15 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     const waitBriefly = (isDone: () => boolean): Promise<void> => {
       const deadlineMs = ports.steadyMs() + STOP_GRACE_MS;
       loop.drainAtEndOfTurn();
-      return this.until(() => !isGraceful || isDone() || ports.steadyMs() >= deadlineMs);
+      return this.waiters.until(() => !isGraceful || isDone() || ports.steadyMs() >= deadlineMs);
     };
     // A follower learns only later that a command is committed. Its directory could not show that command, nor its outcome.
     const { acceptedThrough } = slots;
     const isUpToDate = (): boolean =>
       this.state === null || this.state.appliedThrough >= acceptedThrough || !isCaughtUp(this.handle);
-    await waitBriefly(() => (!this.mode.hasPendingCalls && isUpToDate()) || leadership.leader === 0);
+    await waitBriefly(() => (!this.service?.hasPendingCalls && isUpToDate()) || leadership.leader === 0);
     if (isGraceful) slots.announceChosenThrough();
-    if (isGraceful && this.mode.type === 'running') await waitBriefly(this.mode.beginSettling());
+    if (isGraceful && this.service !== null) await waitBriefly(this.service.beginSettling());
     this.releaseMachine();
     if (isGraceful) slots.announceChosenThrough();
     // The next start recovers all that was applied, even without a quorum.
@@ -497,7 +501,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     const deadlineMs = this.ports.steadyMs() + SAVE_STATE_MS_MAX;
     state.schedule.tryNow();
     loop.drainAtEndOfTurn();
-    await this.until(() => {
+    await this.waiters.until(() => {
       if (!isNeeded() || state.schedule.hasFailed || this.ports.steadyMs() >= deadlineMs) return true;
       // A snapshot that was already being written may end before the damage.
       if (!logState.isTakingSnapshot) state.schedule.tryNow();
@@ -509,16 +513,16 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     if (this.failure !== null) return;
     this.failure = error;
     this.releaseMachine();
-    this.checkWaiters();
+    this.waiters.close();
     if (this.hasStarted) this.ports.onMachineFailure(error);
   }
 
   /** From now on, nothing is applied, read or captured: after a failure, the machine may be half changed. */
   private releaseMachine(): void {
-    const { mode, whyClosed, closeReason } = this;
+    const { whyClosed, closeReason } = this;
     for (const call of this.memberChanges.calls) call.giveUp('KVD_CLOSED', whyClosed, closeReason);
-    if (mode.type === 'running') mode.close(whyClosed, closeReason);
-    this.mode = withoutMachine('released');
+    this.service?.close(whyClosed, closeReason);
+    this.service = null;
     this.leaderTasks.close();
     this.handle.state.stopApplying();
     void this.state?.close();
@@ -532,20 +536,5 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     return this.closeReason === undefined
       ? 'the log is closed'
       : `the replica has stopped (${this.closeReason.message})`;
-  }
-
-  /** Also resolves if the machine fails. */
-  private until(isDone: () => boolean): Promise<void> {
-    return new Promise((resolve) => {
-      this.waiters.push({ isDone, resolve });
-      this.checkWaiters();
-    });
-  }
-
-  private checkWaiters(): void {
-    for (const waiter of this.waiters.splice(0)) {
-      if (this.failure !== null || waiter.isDone()) waiter.resolve();
-      else this.waiters.push(waiter);
-    }
   }
 }

@@ -1,6 +1,6 @@
 /** The components that work on an application's machine, and the hooks that drive them while it is in use. */
 import type { Divergence, LogHandle } from '@kvd/log-core';
-import type { Identity, Member, Slot } from '@kvd/paxos';
+import type { Identity, Slot } from '@kvd/paxos';
 import { IDEMPOTENCY_TTL_MS, KvdError, supports } from '@kvd/protocol';
 import { EntryReader } from './calls/entry-reader.js';
 import { EventReader } from './calls/event-reader.js';
@@ -14,7 +14,6 @@ import { EventPublisher } from './event-publisher.js';
 import { AWAITS_UPGRADE } from './events/outbox.js';
 import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
-import type { MachineMode } from './machine-mode.js';
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { ArchiveRecords } from './recovery/archive-records.js';
 import { Backups } from './recovery/backups.js';
@@ -55,8 +54,7 @@ export function placeOf({ index, agreedIndex }: Divergence): string {
   return index === agreedIndex + 1 ? `at index ${index}` : `between index ${agreedIndex} and index ${index}`;
 }
 
-export class MachineService implements MachineMode {
-  readonly type = 'running';
+export class MachineService {
   readonly submitter: Submitter;
   readonly clients: ClientSubmitter;
   readonly reader: Reader;
@@ -68,9 +66,9 @@ export class MachineService implements MachineMode {
   readonly archive: ArchiveRecords;
   readonly founding: Founding;
   private readonly publisher: EventPublisher;
-  private readonly scrubber: FileScrubber;
+  readonly scrubber: FileScrubber;
   private readonly indexRepairer: IndexRepairer;
-  private readonly versions: VersionManager;
+  readonly versions: VersionManager;
   private readonly handOver: SnapshotHandOver;
   /** Null unless the machine has nextTimer(). */
   private readonly timers: TimerScheduler | null;
@@ -116,6 +114,7 @@ export class MachineService implements MachineMode {
       : null;
   }
 
+  /** True if the leader must not propose the application's commands now. */
   get holdsCommands(): boolean {
     return (
       this.versions.holdsCommands ||
@@ -132,21 +131,15 @@ export class MachineService implements MachineMode {
 
   /** Readers of entries are left out, because they wait for as long as the log is open. */
   get hasPendingCalls(): boolean {
-    return this.pendingCommands > 0 || this.reader.pendingReads > 0 || this.clients.hasPendingCalls;
+    return this.submitter.pendingCommands > 0 || this.reader.pendingReads > 0 || this.clients.hasPendingCalls;
   }
 
+  /** True if the application waits for each slot, so that a follower applies it at once. */
   get awaitsSlots(): boolean {
     return this.hasPendingCalls || this.entries.isWaiting || this.deps.observer()?.isActive() === true;
   }
 
-  get term(): number {
-    return this.leaderTerm.current;
-  }
-
-  get pendingCommands(): number {
-    return this.submitter.pendingCommands;
-  }
-
+  /** Why a newer version of the machine is not in effect yet, or ''. */
   get pendingUpgrade(): string {
     const { log, state } = this.deps;
     const { bytes } = state.driver.outbox;
@@ -158,10 +151,6 @@ export class MachineService implements MachineMode {
   get recordedThrough(): Slot {
     const { state } = this.deps;
     return Math.min(state.appliedThrough, this.indexRepairer.settledThrough);
-  }
-
-  newestVersionOf(member: Pick<Member, 'incarnation' | 'role'>): number | null {
-    return this.versions.newestOf(member);
   }
 
   /**
@@ -207,7 +196,7 @@ export class MachineService implements MachineMode {
     this.submitter.tick();
     this.clients.tick();
     this.reader.tick();
-    this.backups.tick();
+    this.backups.ticks.check();
     this.finder.tick(nowMs);
     this.indexRepairer.tick();
     this.entries.tick(nowMs);
@@ -220,10 +209,6 @@ export class MachineService implements MachineMode {
     const { divergence } = this.deps.log.trust;
     if (this.divergenceReports.tick(divergence !== null) && divergence !== null)
       this.stopWithoutMajority(divergence);
-  }
-
-  onApplied(): void {
-    this.submitter.onApplied();
   }
 
   onStateReplaced(): void {
@@ -269,10 +254,6 @@ export class MachineService implements MachineMode {
     const advice = `${causes}, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()`;
     const message = `the replicas have diverged ${placeOf(divergence)}, and no state has a majority. ${advice}`;
     this.deps.fail(new KvdError('KVD_STATE_DIVERGED', message));
-  }
-
-  scrub(afterSlot: number, done: (isFinished: boolean) => void): void {
-    void this.scrubber.step(afterSlot).then(done);
   }
 
   /** Ends all calls that still wait. */

@@ -1,5 +1,5 @@
 /** Passes this service's requests to the log, which brings them to the leader. */
-import { PendingRequest, type LogHandle, type ResponseSink, STOPPING_REFUSAL } from '@kvd/log-core';
+import { type LogHandle, PendingRequest, type ResponseSink, STOPPING_REFUSAL } from '@kvd/log-core';
 import { encodeAs, errorResponse, release } from '@kvd/protocol';
 import { type Entry, entryCodec, type Request, type Response } from './wire.js';
 
@@ -25,35 +25,39 @@ export class MachineRequest extends PendingRequest<Request, Response> {
   }
 }
 
-/** `forwarded` is true if the request must not be passed on to another replica. */
-export function createRequest(
-  { requests }: LogHandle,
-  sink: ResponseSink<Response>,
-  requestId: number,
+/** Sends a request of this replica. `done` may be called synchronously. The caller then runs the main loop. */
+export function sendRequest(
+  { loop, requests }: LogHandle,
   request: Request,
-  forwarded: boolean,
-): MachineRequest {
-  return new MachineRequest(sink, requestId, request, forwarded, requests.outstanding);
+  done: (response: Response) => void,
+): void {
+  if (loop.phase !== 'running') return done(errorResponse(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message));
+  const sink: ResponseSink<Response> = { reply: (_id, response) => done(response) };
+  requests.add(new MachineRequest(sink, 0, request, false, requests.outstanding));
 }
 
-/** Sends a request of this replica. `done` may be called synchronously. The caller then runs the main loop. */
-export function sendRequest(log: LogHandle, request: Request, done: (response: Response) => void): void {
-  if (log.loop.phase !== 'running') done(errorResponse(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message));
-  else log.requests.add(createRequest(log, { reply: (_id, response) => done(response) }, 0, request, false));
+/** The same for asynchronous code, which runs outside the main loop. */
+export function askLeader(log: LogHandle, request: Request): Promise<Response> {
+  log.loop.drainAtEndOfTurn();
+  return new Promise((resolve) => sendRequest(log, request, resolve));
 }
 
 /** Has this replica propose an entry. It is neither forwarded nor repeated. `done` follows, whatever became of it. */
-export function proposeHere(log: LogHandle, entry: Entry, done: (hasTakenEffect: boolean) => void): void {
-  const command = encodeAs(entryCodec, entry);
-  const request = createRequest(
-    log,
-    { reply: (_id, response) => done(response.type === 'result' && response.result) },
-    0,
-    { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command },
-    true,
-  );
+export function proposeHere(
+  { requests }: LogHandle,
+  entry: Entry,
+  done: (hasTakenEffect: boolean) => void,
+): void {
+  const reply = (_id: number, response: Response): void =>
+    done(response.type === 'result' && response.result);
+  const proposal = {
+    type: 'mutate',
+    timeoutMs: REQUEST_TIMEOUT_MS,
+    command: encodeAs(entryCodec, entry),
+  } as const;
+  const request = new MachineRequest({ reply }, 0, proposal, true, requests.outstanding);
   request.changesSettings = !('commands' in entry);
-  log.requests.add(request);
+  requests.add(request);
 }
 
 /** True if the replica knows a leader, and would soon apply a slot that is chosen now. */

@@ -1,6 +1,6 @@
 /**
  * Determines from the leader's report whether a membership change is complete, and what it is waiting for. `kvctl
- * member` and the calls of `kvd/log` both wait by polling the report. A change is complete when the member list matches the request, the
+ * member` and the calls of `kvd/log` both wait with waitForChange(). A change is complete when the member list matches the request, the
  * new configuration governs the next log slot (`inForce`), and a quorum knows it (`done`). No I/O.
  */
 import type { MemberChange, MemberReport, MembersReport } from './members.js';
@@ -19,6 +19,30 @@ export interface ChangeProgress {
   readonly stage: string;
   /** Progress within the stage, which changes constantly. May be empty. */
   readonly detail: string;
+}
+
+export interface ChangeWait {
+  readonly change: MemberChange;
+  /** The replica that was leader when the change was requested. */
+  readonly leaderBefore: number;
+  /** Acts on what the change waits for, and gets the next report. Null gives up. */
+  readonly nextReport: (progress: ChangeProgress) => Promise<MembersReport | null>;
+  /** A further condition for a change that is complete. */
+  readonly isSettled?: (report: MembersReport) => boolean;
+}
+
+/** Polls the leader's report until it shows that the change is complete. Returns the last report. */
+export async function waitForChange(
+  firstReport: MembersReport,
+  { change, leaderBefore, nextReport, isSettled }: ChangeWait,
+): Promise<{ readonly isDone: boolean; readonly report: MembersReport }> {
+  for (let report = firstReport; ;) {
+    const progress = progressOf(change, report, leaderBefore);
+    if (progress.isDone && isSettled?.(report) !== false) return { isDone: true, report };
+    const next = await nextReport(progress);
+    if (next === null) return { isDone: false, report };
+    report = next;
+  }
 }
 
 /** `leaderBefore` is the replica that was leader when the change was requested. */

@@ -43,7 +43,7 @@ function hasTimeout(value: unknown): value is Record<string, unknown> {
 }
 
 /** Also true for a plain object from another realm, such as a node:vm context. */
-function isPlainObject(value: unknown): value is Record<string, unknown> {
+export function isPlainObject(value: unknown): value is Record<string, unknown> {
   if (typeof value !== 'object' || value === null) return false;
   const prototype: unknown = Object.getPrototypeOf(value);
   return prototype === null || Object.getPrototypeOf(prototype) === null;

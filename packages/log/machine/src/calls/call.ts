@@ -1,7 +1,13 @@
 /** A call of the application that waits for the cluster, with its deadline and its AbortSignal. */
-import { checkOptionNames, type ErrorCode, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
+import {
+  checkOptionNames,
+  type ErrorCode,
+  KvdError,
+  onAbort,
+  TIMEOUT_MS_MAX,
+  withCause,
+} from '@kvd/protocol';
 import type { CallOptions } from '../api.js';
-import { unwatchSignal, watchSignal } from './abort-listeners.js';
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
 
@@ -23,6 +29,12 @@ export function checkCallOptions<Options extends CallOptions>(
     throw withCause(new KvdError('KVD_CLOSED', 'the call was aborted; nothing was done'), signal.reason);
 }
 
+/** @throws KvdError KVD_BAD_REQUEST */
+export function checkFlag(name: string, value: unknown = false): boolean {
+  if (typeof value === 'boolean') return value;
+  throw new KvdError('KVD_BAD_REQUEST', `${name} must be true or false`);
+}
+
 /** Describes what calls wait for: the replica itself if it is not ready, and otherwise `what`. It asks at most once. */
 export function obstacleOf(whyNotReady: () => string, what: string): () => string {
   let reason: string | undefined;
@@ -38,32 +50,30 @@ export class Call<Result> {
   /** True once the call may take effect, whatever its caller is told. */
   mayHaveEffect = false;
   private readonly resolvers = Promise.withResolvers<Result>();
+  private readonly unwatch: (() => void) | undefined;
 
   constructor(
     public deadlineMs: number,
     readonly signal: AbortSignal | undefined,
   ) {
     this.promise = this.resolvers.promise;
-    if (signal !== undefined) watchSignal(signal, this);
+    if (signal !== undefined) this.unwatch = onAbort(signal, () => this.abort(signal.reason));
   }
 
   resolve(result: Result): void {
-    this.settle();
+    this.isSettled = true;
+    this.unwatch?.();
     this.resolvers.resolve(result);
   }
 
   reject(error: unknown): void {
-    this.settle();
+    this.isSettled = true;
+    this.unwatch?.();
     this.resolvers.reject(error);
   }
 
-  private settle(): void {
-    this.isSettled = true;
-    if (this.signal !== undefined) unwatchSignal(this.signal, this);
-  }
-
   /** Called when the signal fires. Whoever holds the call drops it at the next check(). */
-  abort(reason: unknown): void {
+  private abort(reason: unknown): void {
     this.giveUp('KVD_CLOSED', 'the call was aborted', reason);
   }
 

@@ -10,7 +10,7 @@ import type { EntriesOptions, LogEntry, UncertainLogEntry } from '../api.js';
 import type { CommandContext } from '../machine.js';
 import { foreignPositionError } from '../metadata/index-jumps.js';
 import { type AppliedSlot, lackingIn, withOutcomesFrom } from '../command-index/index-records.js';
-import { ALL, type IndexRange, IndexSet } from '../outcomes/index-set.js';
+import type { IndexRange } from '../outcomes/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
 import type { OutcomeAgreement } from '../peers/outcome-agreement.js';
 import { OutcomeTable } from '../outcomes/outcome-runs.js';
@@ -219,15 +219,11 @@ export class EntryReader {
     ranges: readonly IndexRange[],
     waitFor: (isDone: () => boolean) => Promise<void>,
   ): Promise<void> {
-    const merged = new IndexSet();
-    for (const range of ranges) merged.add(range);
     let isDone = false;
-    void Promise.all(merged.rangesIn(ALL).map((range) => this.agreement.lookUp(range, LOOK_UP_MS))).then(
-      () => {
-        isDone = true;
-        this.pump();
-      },
-    );
+    void this.agreement.lookUp(ranges, LOOK_UP_MS).then(() => {
+      isDone = true;
+      this.pump();
+    });
     await waitFor(() => isDone);
   }
 

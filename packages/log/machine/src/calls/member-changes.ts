@@ -1,21 +1,23 @@
 /**
- * Changes of members, and transfers of leadership. Each asks the leader for its report until that shows the wanted
- * result, and requests the change while the report shows that it has not begun. So it survives changes of the leader.
+ * Changes of members, and transfers of leadership. Each waits like `kvctl member` (waitForChange() in @kvd/protocol), and requests
+ * the change while the leader's report shows that it has not begun. So it survives changes of the leader.
  */
 import type { LogHandle } from '@kvd/log-core';
 import {
-  type ErrorResponse,
+  type ChangeProgress,
   KvdError,
   type MemberChange,
+  type MemberReport,
   type MembersReport,
-  progressOf,
   REPLICA_ID_MAX,
+  waitForChange,
 } from '@kvd/protocol';
 import type { AddMemberOptions, CallOptions } from '../api.js';
-import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
-import type { Response } from '../wire.js';
-import { Call, checkCallOptions } from './call.js';
+import { askLeader, REQUEST_TIMEOUT_MS } from '../requests.js';
+import type { Request } from '../wire.js';
+import { Call, checkCallOptions, checkFlag } from './call.js';
 import type { StopNotices } from './stop-notices.js';
+import { Waiters } from '../waiting.js';
 
 const DEFAULT_TIMEOUT_MS = 600_000;
 /** A refusal is final when it has lasted this long. A replica that was just opened may still be connecting. */
@@ -31,7 +33,6 @@ type Change = Extract<MemberChange, { type: 'add' | 'remove' | 'move-leader' }>;
 interface PendingChange {
   readonly change: Change;
   readonly call: Call<void>;
-  isRequestInFlight: boolean;
   /** The latest refusal, and since when the change has been refused without interruption. */
   refusal: { readonly message: string; readonly sinceMs: number } | null;
   /** The slot that a new learner must reach, and when the leader had it. */
@@ -46,6 +47,7 @@ interface PendingChange {
 
 export class MemberChanges {
   private pending: PendingChange[] = [];
+  private readonly ticks = new Waiters();
 
   constructor(
     private readonly log: LogHandle,
@@ -83,9 +85,9 @@ export class MemberChanges {
   /** @throws KvdError */
   add(replicaId: number, options: AddMemberOptions = {}): Promise<void> {
     checkCallOptions('addMember()', options, 'learner');
-    const { learner = false, ...callOptions } = options;
-    if (typeof learner !== 'boolean') throw new KvdError('KVD_BAD_REQUEST', 'learner must be true or false');
-    return this.begin('addMember()', { type: 'add', replicaId, promote: !learner, replaces: 0 }, callOptions);
+    const { learner, ...callOptions } = options;
+    const promote = !checkFlag('learner', learner);
+    return this.begin('addMember()', { type: 'add', replicaId, promote, replaces: 0 }, callOptions);
   }
 
   /** @throws KvdError */
@@ -94,35 +96,23 @@ export class MemberChanges {
     if (!Number.isInteger(id) || id < 1 || id > REPLICA_ID_MAX)
       throw new KvdError('KVD_BAD_REQUEST', `${name} takes the id of a replica, a positive integer`);
     checkCallOptions(name, options);
-    const call = new Call<void>(this.steadyMs() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS), options.signal);
-    const pending: PendingChange = {
-      change,
-      call,
-      isRequestInFlight: false,
-      refusal: null,
-      target: null,
-      note: '',
-      quorumAtMs: this.steadyMs(),
-      wasWaiting: false,
-    };
+    const quorumAtMs = this.steadyMs();
+    const call = new Call<void>(quorumAtMs + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS), options.signal);
+    const pending = { change, call, refusal: null, target: null, note: '', quorumAtMs, wasWaiting: false };
     this.pending.push(pending);
-    this.request(pending, null);
+    this.carryOut(pending).catch((error: unknown) => call.reject(error));
     return call.promise;
   }
 
   tick(): void {
-    for (const pending of this.pending) this.checkQuorum(pending);
-    this.pending = this.pending.filter((pending) =>
-      pending.call.check(this.steadyMs(), 'KVD_UNAVAILABLE', () => this.describe(pending)),
-    );
+    const notMember = `replica ${this.log.identity.replicaId} is not a member: make this call at a member`;
     for (const pending of this.pending) {
-      if (this.isOutsider)
-        this.onRefused(
-          pending,
-          `replica ${this.log.identity.replicaId} is not a member: make this call at a member`,
-        );
-      else if (!pending.isRequestInFlight) this.request(pending, null);
+      this.checkQuorum(pending);
+      const isWaiting = pending.call.check(this.steadyMs(), 'KVD_UNAVAILABLE', () => this.describe(pending));
+      if (isWaiting && this.isOutsider) this.onRefused(pending, notMember);
     }
+    this.pending = this.pending.filter(({ call }) => !call.isSettled);
+    this.ticks.check();
   }
 
   /** A change of members that has begun goes on when the quorum returns, so its call keeps waiting. */
@@ -146,69 +136,88 @@ export class MemberChanges {
       if (change.type === 'remove' && change.replicaId === this.log.identity.replicaId) call.resolve();
   }
 
-  /** Without a change, it asks for a report. */
-  private request(pending: PendingChange, change: Change | null): void {
-    pending.isRequestInFlight = true;
+  private async carryOut(pending: PendingChange): Promise<void> {
+    const { change, call } = pending;
+    const nextReport = async ({ isDone, hasBegun }: ChangeProgress): Promise<MembersReport | null> => {
+      if (!hasBegun) await this.request(pending, change);
+      else if (!isDone) {
+        call.mayHaveEffect = true;
+        pending.refusal = null;
+      }
+      await this.ticks.next();
+      return this.fetchReport(pending);
+    };
+    const isSettled = (report: MembersReport): boolean => !this.isLearnerBehind(pending, report);
+    const first = await this.fetchReport(pending);
+    if (
+      first !== null &&
+      (await waitForChange(first, { change, leaderBefore: 0, nextReport, isSettled })).isDone
+    )
+      call.resolve();
+  }
+
+  /** Tries once in a tick, until a report shows no obstacle. Null once the call has ended. */
+  private async fetchReport(pending: PendingChange): Promise<MembersReport | null> {
+    for (; !pending.call.isSettled; await this.ticks.next()) {
+      const response = await askLeader(this.log, requestFor(null));
+      if (response.type !== 'members' || pending.call.isSettled) continue;
+      if (await this.mayProceed(pending, response.report)) return response.report;
+    }
+    return null;
+  }
+
+  private async request(pending: PendingChange, change: Change): Promise<void> {
     const { call } = pending;
     const hadEffect = call.mayHaveEffect;
-    call.mayHaveEffect ||= change !== null;
-    sendRequest(
-      this.log,
-      { type: 'members', timeoutMs: REQUEST_TIMEOUT_MS, change, plan: false, force: false },
-      (response) => {
-        pending.isRequestInFlight = false;
-        if (isRefusal(response)) call.mayHaveEffect = hadEffect;
-        if (change !== null) this.onResponse(pending, response);
-        else if (response.type === 'members' && !pending.call.isSettled)
-          this.onReport(pending, response.report);
-      },
-    );
+    if (call.isSettled) return;
+    call.mayHaveEffect = true;
+    const response = await askLeader(this.log, requestFor(change));
+    if (response.type === 'error' && response.code === 'KVD_MEMBERS_REFUSED') {
+      call.mayHaveEffect = hadEffect;
+      this.onRefused(pending, response.message);
+    } else pending.refusal = null;
   }
 
-  private onReport(pending: PendingChange, report: MembersReport): void {
+  /** Returns false if the report shows why the replica cannot be added. @throws KvdError if it never can be */
+  private async mayProceed(pending: PendingChange, report: MembersReport): Promise<boolean> {
     const { change, call } = pending;
-    const member = report.members.find(({ id }) => id === change.replicaId);
+    const { replicaId } = change;
+    const member = report.members.find(({ id }) => id === replicaId);
     pending.note = member?.note ?? '';
-    pending.wasWaiting ||= report.waiting.some(({ id }) => id === change.replicaId);
-    const stopReason = change.type === 'add' ? this.stopNotices.reasonOf(change.replicaId) : null;
-    if (stopReason !== null && (member === undefined || member.role === 'learner'))
-      return this.onStopped(pending, stopReason, member !== undefined);
-    const { isDone, hasBegun } = progressOf(change, report, 0);
-    const votes = member !== undefined && (member.role !== 'learner' || member.promoteTo !== null);
-    const problem = change.type === 'add' ? this.whyNotAdded(change.replicaId, report) : '';
+    if (change.type !== 'add') return true;
+    pending.wasWaiting ||= report.waiting.some(({ id }) => id === replicaId);
+    const wasAdded = pending.wasWaiting && call.mayHaveEffect;
+    const stopped = this.whyStopped(replicaId, member, wasAdded);
+    // A learner that is down prevents every new version, so the call that has added it removes it again.
+    if (stopped !== '' && member !== undefined && wasAdded) {
+      pending.note = stopped;
+      await this.request(pending, { type: 'remove', replicaId });
+      return false;
+    }
+    const problem = stopped || this.whyNotAdded(replicaId, report);
     if (problem !== '') this.onRefused(pending, problem);
-    else if (change.type === 'add' && !change.promote && votes)
-      call.reject(
-        new KvdError(
-          'KVD_MEMBERS_REFUSED',
-          `replica ${change.replicaId} votes or is about to, and cannot become a learner`,
-        ),
+    else if (
+      !change.promote &&
+      member !== undefined &&
+      (member.role !== 'learner' || member.promoteTo !== null)
+    )
+      throw new KvdError(
+        'KVD_MEMBERS_REFUSED',
+        `replica ${replicaId} votes or is about to, and cannot become a learner`,
       );
-    else if (isDone) {
-      if (!this.isLearnerBehind(pending, report)) call.resolve();
-    } else if (hasBegun) {
-      call.mayHaveEffect = true;
-      pending.refusal = null;
-    } else this.request(pending, change);
+    return problem === '';
   }
 
-  /**
-   * The replica to be added has stopped by itself, as a program does that is too old for the cluster's state. If this call
-   * has made it a learner, it removes it again, because a learner that is down prevents every new version.
-   */
-  private onStopped(pending: PendingChange, reason: string, isLearner: boolean): void {
-    const { call, change } = pending;
-    const { replicaId } = change;
-    const problem = `replica ${replicaId} has stopped: ${reason}`;
-    const wasAdded = pending.wasWaiting && call.mayHaveEffect;
-    if (isLearner && wasAdded) {
-      pending.note = problem;
-      return this.request(pending, { type: 'remove', replicaId });
-    }
-    const remedy = isLearner
-      ? 'it remains a learner: correct that and open it again, or call removeMember()'
-      : `it is not a member: correct that, and open it again${wasAdded ? ' with a new data directory' : ''}`;
-    this.onRefused(pending, `${problem}; ${remedy}`);
+  /** The replica to be added may have stopped by itself, as a program does that is too old for the cluster's state. */
+  private whyStopped(id: number, member: MemberReport | undefined, wasAdded: boolean): string {
+    const reason = this.stopNotices.reasonOf(id);
+    if (reason === null || (member !== undefined && member.role !== 'learner')) return '';
+    const problem = `replica ${id} has stopped: ${reason}`;
+    if (member === undefined)
+      return `${problem}; it is not a member: correct that, and open it again${wasAdded ? ' with a new data directory' : ''}`;
+    return wasAdded
+      ? problem
+      : `${problem}; it remains a learner: correct that and open it again, or call removeMember()`;
   }
 
   /** Commands keep arriving, so a learner catches up in rounds, as in Raft. The last one must be short. */
@@ -244,11 +253,6 @@ export class MemberChanges {
       : '';
   }
 
-  private onResponse(pending: PendingChange, response: Response): void {
-    if (isRefusal(response)) this.onRefused(pending, response.message);
-    else pending.refusal = null;
-  }
-
   private onRefused(pending: PendingChange, message: string): void {
     const sinceMs = pending.refusal?.sinceMs ?? this.steadyMs();
     pending.refusal = { message, sinceMs };
@@ -257,6 +261,6 @@ export class MemberChanges {
   }
 }
 
-function isRefusal(response: Response): response is ErrorResponse & { readonly code: 'KVD_MEMBERS_REFUSED' } {
-  return response.type === 'error' && response.code === 'KVD_MEMBERS_REFUSED';
+function requestFor(change: Change | null): Request {
+  return { type: 'members', timeoutMs: REQUEST_TIMEOUT_MS, change, plan: false, force: false };
 }

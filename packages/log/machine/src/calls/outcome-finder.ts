@@ -10,6 +10,7 @@ import type { MachineState } from '../state/machine-state.js';
 import { PeerInquiry } from '../peers/peer-inquiry.js';
 import type { Message } from '../wire.js';
 import type { Call } from './call.js';
+import { at } from '../outcomes/index-set.js';
 
 const RETRY_MS = 100;
 
@@ -34,15 +35,17 @@ export class OutcomeFinder {
   find(id: string, call: Call<unknown>): void {
     const record = this.state.metadata.ids.get(id);
     if (record === null)
-      call.reject(
+      return call.reject(
         lost('this replica got it in a snapshot, which has only the outcomes of commands with an id'),
       );
-    else {
-      const { index } = record;
-      const query: Message = { type: 'outcome-query', id, index };
-      const inquiry = new PeerInquiry(this.log, { first: index, end: index + 1 }, () => query, RETRY_MS);
-      this.searches.push({ index, call, inquiry });
-    }
+    const { index } = record;
+    const inquiry = new PeerInquiry(
+      this.log,
+      at(index),
+      () => ({ type: 'outcome-query', id, index }),
+      RETRY_MS,
+    );
+    this.searches.push({ index, call, inquiry });
   }
 
   tick(nowMs: number): void {

@@ -16,7 +16,7 @@ import {
 } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { untilAborted } from '../waiting.js';
-import { FIRST_VERSION, MigrationTable, type RecordedMigrations } from './migrations.js';
+import { FIRST_VERSION, MigrationTable, type RecordedMigrations, refuse } from './migrations.js';
 import { RestoreFeed } from './restore-feed.js';
 
 /** Exists while a machine with storage of its own is being restored. */
@@ -26,8 +26,6 @@ const UNKNOWN_INDEX = -1;
 
 /** The machines that this process may have changed. */
 const usedMachines = new WeakSet<object>();
-
-export type DriverFiles = Pick<MachineFiles, 'list' | 'createDraft' | 'remove'>;
 
 /** `preparedVersion` is the version that may directly follow the command, or 0. */
 export type PreparedPosition = StatePosition & { readonly preparedVersion: number };
@@ -61,9 +59,6 @@ export class MachineError extends KvdError {
 
 /** @throws KvdError KVD_BAD_REQUEST */
 export function checkMachine(machine: Machine<never>): void {
-  const refuse = (problem: string): never => {
-    throw new KvdError('KVD_BAD_REQUEST', problem);
-  };
   if (typeof machine !== 'object' || machine === null)
     refuse('machine must be an object with apply(), snapshot() and restore()');
   for (const name of ['apply', 'snapshot', 'restore'] as const)
@@ -106,13 +101,17 @@ export class MachineDriver {
   /** Ends the wait for durableIndex() and restore(), which cannot be stopped. A restore then counts as interrupted. */
   readonly abandoned = new AbortController();
 
+  /** Null unless the machine has storage of its own, which outlasts an interrupted restore. */
+  private readonly files: MachineFiles | null;
+
   constructor(
     private readonly machine: Machine,
-    private readonly files: DriverFiles,
+    files: MachineFiles | null,
   ) {
     this.version = machine.version ?? 1;
     this.oldestVersion = machine.oldestVersion ?? 1;
     this.hasOwnStorage = machine.durableIndex !== undefined;
+    this.files = this.hasOwnStorage ? files : null;
     this.hasTransactions = machine.aroundApply !== undefined;
     // A machine may have data in fields with these names.
     this.hasHash = typeof machine.hash === 'function';
@@ -126,7 +125,7 @@ export class MachineDriver {
   }
 
   async recover(): Promise<void> {
-    if (!this.hasOwnStorage) return;
+    if (this.files === null) return;
     const wasInterrupted = (await this.files.list()).includes(RESTORING);
     // The machine may open its storage in that call. After half a restore, neither its answer nor its failure counts.
     if (wasInterrupted) await this.readDurableIndex().catch(() => undefined);
@@ -149,8 +148,7 @@ export class MachineDriver {
   /** Called if no snapshot can replace the machine's state. @throws KvdError KVD_BAD_REQUEST */
   requireUnused(): void {
     if (!this.hasOwnStorage && usedMachines.has(this.machine))
-      throw new KvdError(
-        'KVD_BAD_REQUEST',
+      refuse(
         'machine has been used by a log before, and there is no snapshot that could replace its state; it was not changed: pass a new machine',
       );
   }
@@ -316,7 +314,7 @@ export class MachineDriver {
   /** Like distrust(), but it also holds after a crash. */
   async discard(): Promise<void> {
     this.distrust();
-    if (this.hasOwnStorage) await (await this.files.createDraft()).commit(RESTORING);
+    if (this.files !== null) await (await this.files.createDraft()).commit(RESTORING);
   }
 
   /** @throws MachineError, or the error with which the chunks have failed */
@@ -336,7 +334,7 @@ export class MachineDriver {
       throw new MachineError(`restore() failed for the snapshot at index ${context.index}`, { cause });
     }
     this.checkRestored(snapshot.hash, context);
-    if (this.hasOwnStorage) await this.files.remove(RESTORING);
+    await this.files?.remove(RESTORING);
     this.index = context.index;
     this.outbox.reset(context.index, snapshot.unpublished);
     this.baseIndex = context.index;

@@ -1,5 +1,5 @@
 /** A machine's table of migrations, and its comparison with what the log has recorded. */
-import { KvdError } from '@kvd/protocol';
+import { isPlainObject, KvdError } from '@kvd/protocol';
 import type { Machine, StatePosition } from '../machine.js';
 
 /** The version of an initial state. No state precedes it, so it has no migration. */
@@ -27,7 +27,9 @@ export class MigrationTable {
         `machine.upgrade() is no longer supported, because it could run a step twice. Move each step to the table ${EXAMPLE}, in which the function for N takes the state from version N - 1 to N`,
       );
     // A machine without versions may have data in a field with this name.
-    const isData = newest === FIRST_VERSION && !Object.values(migrations ?? {}).some(isFunction);
+    const isData =
+      newest === FIRST_VERSION && !Object.values(migrations ?? {}).some((each) => typeof each === 'function');
+    // The entries of a Map, or the methods of a class, would go unnoticed.
     if (!isData && !isPlainObject(migrations)) refuse(`machine.migrations must be a table, as in ${EXAMPLE}`);
     this.all = Object.entries(isData ? {} : migrations)
       .map(([key, migrate]): Migration => {
@@ -39,7 +41,7 @@ export class MigrationTable {
         // An asynchronous function and a generator function have other tags.
         if (Object.prototype.toString.call(migrate) !== '[object Function]')
           refuse(`machine.migrations[${key}] must be a synchronous function`);
-        return { version, run: migrate.bind(machine) };
+        return { version, run: (migrate as Migration['run']).bind(machine) };
       })
       .sort((a, b) => a.version - b.version);
   }
@@ -67,17 +69,6 @@ export class MigrationTable {
   }
 }
 
-function isFunction(value: unknown): boolean {
-  return typeof value === 'function';
-}
-
-/** The entries of a Map, or the methods of a class, would go unnoticed. */
-function isPlainObject(value: unknown): boolean {
-  if (typeof value !== 'object' || value === null) return false;
-  const prototype = Reflect.getPrototypeOf(value);
-  return prototype === null || Reflect.getPrototypeOf(prototype) === null;
-}
-
-function refuse(problem: string): never {
+export function refuse(problem: string): never {
   throw new KvdError('KVD_BAD_REQUEST', problem);
 }

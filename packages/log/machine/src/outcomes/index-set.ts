@@ -1,4 +1,5 @@
 /** A set of the indexes of commands, stored as ranges. */
+import { partitionPoint } from '@kvd/protocol';
 
 /** The indexes from `first` up to, but not including, `end`. */
 export interface IndexRange {
@@ -10,17 +11,6 @@ export const at = (index: number): IndexRange => ({ first: index, end: index + 1
 export const from = (first: number): IndexRange => ({ first, end: Number.POSITIVE_INFINITY });
 export const through = (last: number): IndexRange => ({ first: 0, end: last + 1 });
 export const ALL = from(0);
-
-/** The position of the first item for which `isLater` holds. It must hold for all that follow. */
-export function search<T>(items: readonly T[], isLater: (item: T) => boolean): number {
-  let [low, high] = [0, items.length];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (isLater(items[middle] as T)) high = middle;
-    else low = middle + 1;
-  }
-  return low;
-}
 
 export class IndexSet {
   /** Ascending, and not adjacent. */
@@ -42,7 +32,7 @@ export class IndexSet {
 
   has(index: number): boolean {
     if (index >= this.end) return false;
-    return (this.ranges[search(this.ranges, ({ end }) => end > index)] as IndexRange).first <= index;
+    return (this.ranges[partitionPoint(this.ranges, ({ end }) => end <= index)] as IndexRange).first <= index;
   }
 
   add({ first, end }: IndexRange): void {
@@ -50,8 +40,8 @@ export class IndexSet {
     const last = ranges.at(-1);
     if (first >= end) return;
     if (last?.end === first) return void (last.end = end);
-    const start = search(ranges, (range) => range.end >= first);
-    const touched = ranges.splice(start, search(ranges, (range) => range.first > end) - start);
+    const start = partitionPoint(ranges, (range) => range.end < first);
+    const touched = ranges.splice(start, partitionPoint(ranges, (range) => range.first <= end) - start);
     ranges.splice(start, 0, {
       first: Math.min(first, touched[0]?.first ?? first),
       end: Math.max(end, touched.at(-1)?.end ?? end),
@@ -61,8 +51,8 @@ export class IndexSet {
   delete({ first, end }: IndexRange): void {
     const { ranges } = this;
     if (first >= end) return;
-    const start = search(ranges, (range) => range.end > first);
-    const touched = ranges.splice(start, search(ranges, (range) => range.first >= end) - start);
+    const start = partitionPoint(ranges, (range) => range.end <= first);
+    const touched = ranges.splice(start, partitionPoint(ranges, (range) => range.first < end) - start);
     this.add({ first: touched[0]?.first ?? first, end: first });
     this.add({ first: end, end: touched.at(-1)?.end ?? end });
   }
@@ -73,8 +63,8 @@ export class IndexSet {
     if (first >= end) return [];
     return ranges
       .slice(
-        search(ranges, (range) => range.end > first),
-        search(ranges, (range) => range.first >= end),
+        partitionPoint(ranges, (range) => range.end <= first),
+        partitionPoint(ranges, (range) => range.first < end),
       )
       .map((range) => ({ first: Math.max(first, range.first), end: Math.min(end, range.end) }));
   }

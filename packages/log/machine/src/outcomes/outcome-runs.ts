@@ -2,9 +2,9 @@
  * Records which commands apply() has rejected. A *run* is a range of consecutive commands whose outcomes are known, so a
  * command in no run has an unknown outcome, and never counts as accepted.
  */
-import { bin, type Decoded, list, record, uint } from '@kvd/protocol';
+import { bin, type Decoded, list, partitionPoint, record, uint } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
-import { at, type IndexRange, IndexSet, search } from './index-set.js';
+import { at, type IndexRange, IndexSet } from './index-set.js';
 
 /** The lengths of lists and blocks are limited only by the size of their file. */
 export const UNLIMITED = 2 ** 32 - 1;
@@ -223,13 +223,13 @@ export class OutcomeTable {
     if (pages.length === 0) return pages;
     return pages.slice(
       this.positionOf(first),
-      search(pages, (page) => page.first >= end),
+      partitionPoint(pages, (page) => page.first < end),
     );
   }
 
   /** Of the page with this command, or else of the next one. */
   private positionOf(index: number): number {
-    return search(this.pages, ({ first }) => first + PAGE_COMMANDS > index);
+    return partitionPoint(this.pages, ({ first }) => first + PAGE_COMMANDS <= index);
   }
 }
 

@@ -16,8 +16,11 @@ import { PeerInquiry } from './peer-inquiry.js';
 import { proposeHere } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
 import type { Message } from '../wire.js';
+import { at } from '../outcomes/index-set.js';
 
-type Summary = Message<'founding-reply'>;
+type Summary = Omit<Message<'founding-reply'>, 'type'>;
+
+const NO_STATE = { hasState: false, isFounder: false, checksum: 0, hash: '', bytes: 0 };
 
 export class Founding {
   /** Asks the peers for their summaries, and later whether they have the cluster's state. */
@@ -51,42 +54,28 @@ export class Founding {
     const { isFounding } = state.metadata;
     const step = isFounding ? 0 : 1;
     if (this.inquiry?.range.first !== step)
-      this.inquiry = new PeerInquiry(
-        log,
-        { first: step, end: step + 1 },
-        () => ({ type: 'founding-query' }),
-        0,
-      );
+      this.inquiry = new PeerInquiry(log, at(step), () => ({ type: 'founding-query' }), 0);
     this.inquiry.tick();
     if (isFounding) this.choose(this.inquiry);
   }
 
   onQuery(from: ReplicaId): void {
     const { summary } = this;
-    if (summary !== null) this.log.peers.send<Message>(from, summary);
+    if (summary !== null) this.log.peers.send<Message>(from, { type: 'founding-reply', ...summary });
   }
 
   onReply(from: ReplicaId, summary: Summary): void {
     if (summary.hasState) this.holders.add(from);
     else this.summaries.set(from, summary);
-    const step = Number(summary.hasState);
-    this.inquiry?.onAnswer(from, { first: step, end: step + 1 });
+    this.inquiry?.onAnswer(from, at(Number(summary.hasState)));
   }
 
   /** Null until this replica knows what it has. */
   private get summary(): Summary | null {
     const { isFounded, needsPeerSnapshot, metadata, initial } = this.state;
-    const empty = {
-      type: 'founding-reply',
-      hasState: false,
-      isFounder: false,
-      checksum: 0,
-      hash: '',
-      bytes: 0,
-    } as const;
-    if (needsPeerSnapshot || isFounded) return { ...empty, hasState: !needsPeerSnapshot };
+    if (needsPeerSnapshot || isFounded) return { ...NO_STATE, hasState: !needsPeerSnapshot };
     const own = metadata.isFounding ? initial.summary() : null;
-    return own && { ...empty, ...own, isFounder: true };
+    return own && { ...NO_STATE, ...own, isFounder: true };
   }
 
   /**

@@ -10,7 +10,7 @@ import { type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise, contiguousThrough, nextSlot } from '@kvd/storage';
-import { appliedCommandsOf, createNumberer } from '../state/offline-applier.js';
+import { createNumberer } from '../state/offline-applier.js';
 import { INDEX_PAGES_MAX, type Message } from '../wire.js';
 import { type IndexPart, PageList, type SlotRange } from '../command-index/command-index.js';
 import type { MachineState } from '../state/machine-state.js';
@@ -116,14 +116,8 @@ export class IndexRepairer {
       .then((part) => {
         if (this.isClosed || (part === null && (isReplaying || generation !== state.commands.generation)))
           return;
-        const { previousSlot, slot, pages } = part ?? { previousSlot: 0, slot: 0, pages: [] };
-        log.peers.send<Message>(from, {
-          type: 'index-reply',
-          querySlot: query.previousSlot,
-          previousSlot,
-          slot,
-          pages,
-        });
+        const found = part ?? { previousSlot: 0, slot: 0, pages: [] };
+        log.peers.send<Message>(from, { type: 'index-reply', querySlot: query.previousSlot, ...found });
       })
       // The peer asks again.
       .catch(() => undefined)
@@ -207,8 +201,10 @@ export class IndexRepairer {
   /** Numbers the commands from slot 1 on, as a replay would. Gives the range up if the log lacks a slot that this needs. */
   private async renumber({ previousSlot, slot }: SlotRange): Promise<void> {
     const { slots } = this.log;
-    const number = createNumberer(new Metadata(), this.state.sessionIdleMs);
     const records = new PageList();
+    const number = createNumberer(new Metadata(), this.state.sessionIdleMs, (applied, bytes) => {
+      if (applied.slot > previousSlot) records.add(applied, bytes);
+    });
     let through = 0;
     while (through < slot && !this.isClosed) {
       const entries = await asPromise<SlotEntry[]>((done) =>
@@ -217,16 +213,10 @@ export class IndexRepairer {
         if (error instanceof UnrepairedError && slots.holeThrough(through + 1) !== null) return [];
         throw error;
       });
-      if (entries.length === 0) break;
-      for (const entry of entries) {
-        const applied = number(entry);
-        through = entry.slot;
-        if (applied === null || through <= previousSlot || entry.value.type !== 'batch') continue;
-        records.add(
-          applied,
-          appliedCommandsOf(applied, entry.value.bytes).reduce((sum, { bytes }) => sum + bytes.length, 0),
-        );
-      }
+      const last = entries.at(-1);
+      if (last === undefined) break;
+      for (const entry of entries) number(entry);
+      through = last.slot;
     }
     if (through > previousSlot)
       return this.store({ previousSlot, slot: through, pages: records.pages }, 'it was rebuilt from the log');

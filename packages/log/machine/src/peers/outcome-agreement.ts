@@ -14,6 +14,7 @@ import type { MachineState } from '../state/machine-state.js';
 import { OutcomeTable, rangeOf, REJECTION_BYTES_MAX } from '../outcomes/outcome-runs.js';
 import { type Difference, tally, type Voter } from '../outcomes/outcome-voting.js';
 import { PeerInquiry } from './peer-inquiry.js';
+import { Waiters } from '../waiting.js';
 
 /** Snapshots, archivers and close() wait this long after a command for its outcome to be agreed. After half of it, the peers are asked. */
 const AGREEMENT_MS = 600;
@@ -32,19 +33,15 @@ interface Search {
   isUndecided: boolean;
 }
 
-interface Waiter {
-  readonly isDone: () => boolean;
-  readonly resolve: () => void;
-}
-
 const ABSENT: Voter = { votes: new OutcomeTable(), answered: new IndexSet(), isCopy: false };
+const queryFor = (range: IndexRange): Message => ({ type: 'votes-query', ...range });
 
 export class OutcomeAgreement {
   /** True if this replica was the only voter at the last count. */
   hasDecidedAlone = true;
   private readonly peers = new Map<ReplicaId, PeerVotes>();
   private searches: Search[] = [];
-  private waiters: Waiter[] = [];
+  private readonly waiters = new Waiters();
   /** The last command at each of the ticks of the last AGREEMENT_MS, the oldest first. */
   private readonly recentIndexes = [0];
   /** The commands about which something has changed since they were last counted. */
@@ -79,29 +76,29 @@ export class OutcomeAgreement {
 
   /** Resolves when isSettled() holds, which takes at most AGREEMENT_MS for a command that is applied. */
   settle(index: number): Promise<void> {
-    return this.until(() => this.isSettled(index));
+    return this.waiters.until(() => this.isSettled(index));
   }
 
   /** Asks the peers for outcomes that this replica lacks. Resolves when no connected one may have more, or after `waitMs`. */
-  lookUp(range: IndexRange, waitMs: number): Promise<void> {
+  lookUp(wanted: readonly IndexRange[], waitMs: number): Promise<void> {
     const { agreed, votes, missing } = this.state.outcomes;
-    for (const absent of agreed.known.absentIn(range))
+    const ranges = new IndexSet(wanted).rangesIn(ALL);
+    for (const absent of ranges.flatMap((range) => agreed.known.absentIn(range)))
       for (const each of votes.known.absentIn(absent)) missing.add(each);
     if (this.decidesAlone) return Promise.resolve();
     this.ask();
     const deadline = this.ticks + this.log.toTicks(waitMs);
-    const mayBeAnswered = (): boolean =>
+    const mayBeAnswered = (range: IndexRange): boolean =>
+      missing.rangesIn(range).length > 0 &&
       this.searchesIn(range).some(({ inquiry, isUndecided }) => inquiry.mayBeAnswered || isUndecided);
-    return this.until(
-      () => this.ticks >= deadline || missing.rangesIn(range).length === 0 || !mayBeAnswered(),
-    );
+    return this.waiters.until(() => this.ticks >= deadline || !ranges.some(mayBeAnswered));
   }
 
   /** The only voter need not wait for a tick. */
   decideAlone(): void {
     if (this.state.outcomes.uncounted > this.state.index) return;
     this.count();
-    this.checkWaiters();
+    this.waiters.check();
   }
 
   tick(): void {
@@ -112,7 +109,7 @@ export class OutcomeAgreement {
     this.count();
     this.freeMemory();
     this.ask();
-    this.checkWaiters();
+    this.waiters.check();
   }
 
   /** The peers get the last votes, which they may need for their own directories. */
@@ -120,7 +117,7 @@ export class OutcomeAgreement {
     this.isClosed = true;
     this.announce();
     this.count();
-    this.checkWaiters();
+    this.waiters.close();
   }
 
   onVotes(sender: Identity, { isCopy, votes }: Message<'votes'>): void {
@@ -131,7 +128,7 @@ export class OutcomeAgreement {
     peer.votes.add(votes);
     for (const run of votes) this.changed.add(rangeOf(run));
     this.count();
-    this.checkWaiters();
+    this.waiters.check();
   }
 
   onQuery(sender: Identity, query: Message<'votes-query'>): void {
@@ -177,7 +174,7 @@ export class OutcomeAgreement {
       search.inquiry.onAnswer(sender.replicaId, reply);
     }
     this.count();
-    this.checkWaiters();
+    this.waiters.check();
   }
 
   private get voters(): readonly Member[] {
@@ -314,22 +311,16 @@ export class OutcomeAgreement {
     const { votes, missing } = this.state.outcomes;
     if (votes.known.end + missing.end + this.searches.length === 0) return;
     if (this.decidesAlone && this.voters.length === 1) missing.delete(ALL);
-    const open = new IndexSet();
     const staleThrough = this.recentIndexes.at(-1 - this.log.toTicks(AGREEMENT_MS / 2)) ?? 0;
-    for (const range of votes.known.rangesIn(through(staleThrough))) open.add(range);
-    for (const range of missing.rangesIn(through(this.state.index))) open.add(range);
+    const stale = votes.known.rangesIn(through(staleThrough));
+    const open = new IndexSet([...stale, ...missing.rangesIn(through(this.state.index))]);
     this.searches = this.searches.filter((search) => this.continueSearch(search, open));
     for (const { inquiry } of this.searches) open.delete(inquiry.range);
     for (const range of open.rangesIn(from(1))) {
       const previous = this.searches.find(({ inquiry }) => inquiry.range.end === range.first)?.inquiry;
       if (previous !== undefined) previous.range = { first: previous.range.first, end: range.end };
       else {
-        const inquiry = new PeerInquiry(
-          this.log,
-          range,
-          (asked) => ({ type: 'votes-query', ...asked }),
-          RETRY_MS,
-        );
+        const inquiry = new PeerInquiry(this.log, range, queryFor, RETRY_MS);
         this.searches.push({ inquiry, isUndecided: false });
       }
     }
@@ -356,17 +347,5 @@ export class OutcomeAgreement {
 
   private searchesIn({ first, end }: IndexRange): readonly Search[] {
     return this.searches.filter(({ inquiry: { range } }) => range.first < end && first < range.end);
-  }
-
-  private checkWaiters(): void {
-    for (const waiter of this.waiters.splice(0)) {
-      if (this.isClosed || waiter.isDone()) waiter.resolve();
-      else this.waiters.push(waiter);
-    }
-  }
-
-  private until(isDone: () => boolean): Promise<void> {
-    if (this.isClosed || isDone()) return Promise.resolve();
-    return new Promise((resolve) => this.waiters.push({ isDone, resolve }));
   }
 }

@@ -11,14 +11,15 @@
 import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { encodeAs } from '@kvd/protocol';
-import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
+import { askLeader, isCaughtUp, REQUEST_TIMEOUT_MS } from '../requests.js';
 import { lackingIn, slotCodec } from '../command-index/index-records.js';
-import { ALL, type IndexRange, IndexSet, through } from '../outcomes/index-set.js';
+import { type IndexRange, IndexSet, through } from '../outcomes/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
 import type { OutcomeAgreement } from '../peers/outcome-agreement.js';
 import { type OutcomeRun, rejectionBytesOf } from '../outcomes/outcome-runs.js';
-import { entryCodec, type Response } from '../wire.js';
+import { entryCodec } from '../wire.js';
 import { numberedFiles, writeFile } from '../files/whole-files.js';
+import { WorkQueue } from '../waiting.js';
 
 const OWED_PREFIX = 'owed-from-';
 const LOOK_UP_MS = 400;
@@ -32,8 +33,7 @@ export class ArchiveRecords {
   private readonly owed = new IndexSet();
   /** The indexes in the names of the files, in ascending order. Null until they have been listed. */
   private saved: readonly number[] | null = null;
-  /** The last change of the files. They run one at a time. */
-  private saving: Promise<void> = Promise.resolve();
+  private readonly changes = new WorkQueue();
   private isWorking = false;
   private ticks = 0;
 
@@ -51,11 +51,10 @@ export class ArchiveRecords {
     const { state, agreement } = this;
     const range = { previousSlot: fromSlot - 1, slot: Math.min(throughSlot, state.appliedThrough) };
     let records = await state.commands.recordsIn(range);
-    const wanted = new IndexSet();
-    for (const each of records.flatMap(lackingIn)) wanted.add(each);
-    if (wanted.end > 0) {
-      const lookUps = wanted.rangesIn(ALL).map((each) => agreement.lookUp(each, LOOK_UP_MS));
-      await Promise.all([agreement.settle(wanted.end - 1), ...lookUps]);
+    const wanted = records.flatMap(lackingIn);
+    const last = wanted.at(-1);
+    if (last !== undefined) {
+      await Promise.all([agreement.settle(last.end - 1), agreement.lookUp(wanted, LOOK_UP_MS)]);
       records = await state.commands.recordsIn(range);
     }
     const lacking = records.flatMap(lackingIn);
@@ -104,10 +103,7 @@ export class ArchiveRecords {
   /** Returns true once the entry is committed. */
   private async append(outcomes: readonly OutcomeRun[]): Promise<boolean> {
     const command = encodeAs(entryCodec, { type: 'late-outcomes', outcomes });
-    const response = await new Promise<Response>((resolve) => {
-      sendRequest(this.log, { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command }, resolve);
-      this.log.loop.drainAtEndOfTurn();
-    });
+    const response = await askLeader(this.log, { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command });
     return response.type === 'result' && response.result;
   }
 
@@ -117,14 +113,13 @@ export class ArchiveRecords {
     const update = async (): Promise<void> => {
       if (queue.isClosed) return;
       const saved = (this.saved ??= await this.recover());
-      const wanted = this.owed.rangesIn(ALL)[0]?.first;
+      const wanted = this.owed.head?.first;
       if (wanted !== undefined && !saved.includes(wanted))
         await writeFile(ports.files, OWED_PREFIX + wanted, []);
       for (const index of saved) if (index !== wanted) await ports.files.remove(OWED_PREFIX + index);
       this.saved = wanted === undefined ? [] : [wanted];
     };
-    this.saving = this.saving.then(update).catch(() => undefined);
-    return this.saving;
+    return this.changes.run(update).catch(() => undefined);
   }
 
   /** Takes over what an earlier process owed. */
@@ -134,7 +129,7 @@ export class ArchiveRecords {
     if (first === undefined) return saved;
     const range = { first, end: this.state.index + 1 };
     this.owed.add(range);
-    void this.agreement.lookUp(range, 0);
+    void this.agreement.lookUp([range], 0);
     return saved;
   }
 }

@@ -9,37 +9,26 @@
  */
 import { Readable } from 'node:stream';
 import type { LogHandle, SnapshotReader } from '@kvd/log-core';
-import type { Slot } from '@kvd/paxos';
-import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { KvdError, messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { asPromise } from '@kvd/storage';
 import type { BackupOptions } from '../api.js';
-import { Call, checkCallOptions, DEFAULT_TIMEOUT_MS } from '../calls/call.js';
+import { Call, checkCallOptions, checkFlag, DEFAULT_TIMEOUT_MS } from '../calls/call.js';
 import type { Reader } from '../calls/reader.js';
 import { isCaughtUp } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
 import { BACKUP_MAGIC } from './backup-format.js';
+import { Waiters } from '../waiting.js';
 
 /** The wait for a comparison counts toward the timeout after this long, because voters may lag too far to take part. */
 const COMPARISON_MS_MAX = 60_000;
 
-/** A backup that waits for its snapshot. */
-interface PendingBackup {
-  readonly call: Call<Readable>;
-  /** The snapshot must cover both. The index is that of a later slot if this was applied only in part. */
-  readonly slot: Slot;
-  readonly index: number;
-  readonly isStale: boolean;
-  /** The time in which a snapshot was being written or compared, which does not count toward the timeout. */
-  workingMs: number;
-  checkedAtMs: number;
-  openedAtMs: number;
-  /** The open snapshot waits for its comparison. */
-  snapshot: SnapshotReader | 'opening' | null;
-  /** Why the last attempt to open the snapshot failed, or ''. */
-  openError: string;
-}
+/** Returns true if the call still waits. */
+type Check = (isProgressing: boolean, waitingFor: string) => boolean;
 
 export class Backups {
-  private pending: PendingBackup[] = [];
+  /** Checked on each tick, before the service asks whether a snapshot is due. */
+  readonly ticks = new Waiters();
+  private readonly calls = new Set<Call<Readable>>();
   private readonly streams = new Set<Readable>();
   private closeError: KvdError | null = null;
 
@@ -55,93 +44,82 @@ export class Backups {
 
   async begin(options: BackupOptions = {}): Promise<Readable> {
     checkCallOptions('backup()', options, 'stale');
-    const { stale = false, ...callOptions } = options;
-    if (typeof stale !== 'boolean') throw new KvdError('KVD_BAD_REQUEST', 'stale must be true or false');
+    const { stale, ...callOptions } = options;
+    const isStale = checkFlag('stale', stale);
     const deadlineMs = this.steadyMs() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
-    if (!stale) await this.reader.read(() => undefined, callOptions);
+    if (!isStale) await this.reader.read(() => undefined, callOptions);
     if (this.closeError !== null) throw this.closeError;
     const call = new Call<Readable>(deadlineMs, options.signal);
-    const { appliedThrough: slot, index } = this.state;
-    this.pending.push({
-      call,
-      slot,
-      index,
-      isStale: stale,
-      workingMs: 0,
-      checkedAtMs: this.steadyMs(),
-      openedAtMs: 0,
-      snapshot: null,
-      openError: '',
-    });
+    this.calls.add(call);
+    void this.take(call, isStale).finally(() => this.calls.delete(call));
     return call.promise;
-  }
-
-  /** Called before the service checks whether a snapshot is due. */
-  tick(): void {
-    if (this.pending.length === 0) return;
-    for (const backup of this.pending) {
-      if (backup.snapshot === null) this.awaitSnapshot(backup);
-      else if (backup.snapshot !== 'opening') this.awaitComparison(backup, backup.snapshot);
-    }
-    this.pending = this.pending.filter(({ call }) => !call.isSettled);
   }
 
   /** Ends the calls and the streams. */
   close(error: KvdError): void {
     this.closeError = error;
     this.fail(error);
+    this.ticks.close();
   }
 
   fail(error: KvdError): void {
-    for (const { call, snapshot } of this.pending.splice(0)) {
-      if (snapshot !== null && snapshot !== 'opening') snapshot.close();
-      call.reject(error);
-    }
+    for (const call of this.calls) call.reject(error);
     for (const stream of this.streams) stream.destroy(error);
   }
 
-  private awaitSnapshot(backup: PendingBackup): void {
-    const { state, log } = this;
-    const { isTakingSnapshot } = log.state;
-    const { refusal } = log.trust;
-    const head = state.snapshots.latest?.head;
-    const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
-    const mayOpen = isStored && refusal === null;
-    const isWriting = (isTakingSnapshot || state.initial.isWriting) && !log.slots.hasFailed;
-    const problem = refusal?.message || state.writer.error || backup.openError;
-    const waitingFor = `a snapshot of this replica's state${problem === '' ? '' : ` (${problem})`}`;
-    if (!this.check(backup, isWriting || (mayOpen && backup.openError === ''), waitingFor)) return;
-    if (mayOpen) this.open(backup);
-    // A snapshot that is being written may cover the slot.
-    else if (!isTakingSnapshot) state.schedule.isWanted = true;
-  }
-
-  private open(backup: PendingBackup): void {
-    backup.snapshot = 'opening';
-    backup.openedAtMs = this.steadyMs();
-    this.state.openSnapshot((error, reader) => {
-      backup.snapshot = null;
-      if (error !== null) backup.openError = error.message;
-      else if (backup.call.isSettled) reader.close();
-      else backup.snapshot = reader;
-    });
-  }
-
-  private awaitComparison(backup: PendingBackup, snapshot: SnapshotReader): void {
+  private async take(call: Call<Readable>, isStale: boolean): Promise<void> {
     const { log } = this;
-    const isPatient = isCaughtUp(log) && this.steadyMs() - backup.openedAtMs < COMPARISON_MS_MAX;
-    const isCompared = backup.isStale || log.state.hasCompared(snapshot.slot);
-    if (!this.check(backup, isCompared || isPatient, "the other replicas to confirm this replica's state"))
-      snapshot.close();
-    else if (isCompared) backup.call.resolve(this.streamOf(snapshot));
+    let checkedAtMs = this.steadyMs();
+    // The time in which a snapshot is being written or compared does not count toward the timeout.
+    const check: Check = (isProgressing, waitingFor) => {
+      const nowMs = this.steadyMs();
+      if (isProgressing) call.deadlineMs += nowMs - checkedAtMs;
+      checkedAtMs = nowMs;
+      return call.check(nowMs, 'KVD_TIMEOUT', waitingFor);
+    };
+    const snapshot = await this.openSnapshot(check);
+    if (snapshot === null) return;
+    const patientUntilMs = this.steadyMs() + COMPARISON_MS_MAX;
+    await this.ticks.until(() => {
+      const isCompared = isStale || log.state.hasCompared(snapshot.slot);
+      const isPatient = isCaughtUp(log) && this.steadyMs() < patientUntilMs;
+      return (
+        !check(isCompared || isPatient, "the other replicas to confirm this replica's state") || isCompared
+      );
+    });
+    if (call.isSettled) snapshot.close();
+    else call.resolve(this.streamOf(snapshot));
   }
 
-  /** Returns true if the call still waits. */
-  private check(backup: PendingBackup, isProgressing: boolean, waitingFor: string): boolean {
-    const nowMs = this.steadyMs();
-    if (isProgressing) backup.workingMs += nowMs - backup.checkedAtMs;
-    backup.checkedAtMs = nowMs;
-    return backup.call.check(nowMs - backup.workingMs, 'KVD_TIMEOUT', waitingFor);
+  /** Opens a snapshot that covers the present state. Null if the call ends first. */
+  private async openSnapshot(check: Check): Promise<SnapshotReader | null> {
+    const { state, log } = this;
+    // The index is that of a later slot if this one was applied only in part.
+    const { appliedThrough: slot, index } = state;
+    let openError = '';
+    let isWaiting = true;
+    const isReady = (): boolean => {
+      const { isTakingSnapshot } = log.state;
+      const { refusal } = log.trust;
+      const head = state.snapshots.latest?.head;
+      const mayOpen = head !== undefined && head.slot >= slot && head.index >= index && refusal === null;
+      const isWriting = (isTakingSnapshot || state.initial.isWriting) && !log.slots.hasFailed;
+      const problem = refusal?.message || state.writer.error || openError;
+      const waitingFor = `a snapshot of this replica's state${problem === '' ? '' : ` (${problem})`}`;
+      isWaiting = check(isWriting || (mayOpen && openError === ''), waitingFor);
+      // A snapshot that is being written may cover the slot.
+      if (isWaiting && !mayOpen && !isTakingSnapshot) state.schedule.isWanted = true;
+      return mayOpen || !isWaiting;
+    };
+    for (;;) {
+      await this.ticks.next(isReady);
+      if (!isWaiting || this.closeError !== null) return null;
+      try {
+        return await asPromise<SnapshotReader>((done) => state.openSnapshot(done));
+      } catch (error) {
+        openError = messageOf(error);
+      }
+    }
   }
 
   private streamOf(reader: SnapshotReader): Readable {

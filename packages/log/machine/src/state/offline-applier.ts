@@ -5,7 +5,7 @@ import { type EncodedCommand, entriesInSlot } from '../wire.js';
 import type { Machine } from '../machine.js';
 import { JournalContents } from '../outcomes/apply-journal.js';
 import type { AppliedSlot } from '../command-index/index-records.js';
-import { type DriverFiles, MachineDriver } from '../driver/machine-driver.js';
+import { MachineDriver } from '../driver/machine-driver.js';
 import type { Metadata } from '../metadata/metadata.js';
 import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
 import { SlotApplier, type SlotApplierDependencies } from './slot-applier.js';
@@ -18,13 +18,6 @@ const ABSENT_MACHINE: Machine = {
   restore: () => undefined,
 };
 
-/** Only a machine with storage of its own needs files. */
-const NO_FILES: DriverFiles = {
-  list: async () => [],
-  createDraft: () => Promise.reject(new Error('an absent machine is never restored')),
-  remove: async () => undefined,
-};
-
 export function createOfflineApplier(
   dependencies: Pick<SlotApplierDependencies, 'metadata' | 'driver'> & Partial<SlotApplierDependencies>,
 ): SlotApplier {
@@ -32,10 +25,7 @@ export function createOfflineApplier(
     commands: { add: () => undefined },
     outcomes: { record: () => undefined, recordMissing: () => undefined, flush: () => false },
     sessionIdleMs: SESSION_IDLE_MS,
-    journal: {
-      appendIdOutcomes: () => undefined,
-      recovered: new JournalContents(),
-    },
+    journal: { appendIdOutcomes: () => undefined, recovered: new JournalContents() },
     earlierIds: [],
     listenerOf: () => null,
     holdingOutcomes: (transaction) => transaction(),
@@ -45,16 +35,23 @@ export function createOfflineApplier(
   });
 }
 
-/** Applies the next slot to the metadata, and returns its commands' numbers. Null if it has none. */
-export type Numberer = (entry: Pick<SlotEntry, 'slot' | 'value'>) => AppliedSlot | null;
-
-/** Numbers the commands without executing them, as for a machine that has them all. */
-export function createNumberer(metadata: Metadata, sessionIdleMs = SESSION_IDLE_MS): Numberer {
-  const driver = new MachineDriver(ABSENT_MACHINE, NO_FILES);
+/**
+ * Numbers the commands without executing them, as for a machine that has them all. The function that it returns applies the next
+ * slot to the metadata, and returns its record, or null if it has no commands. `onRecord` also gets the bytes that count for retention.
+ */
+export function createNumberer(
+  metadata: Metadata,
+  sessionIdleMs = SESSION_IDLE_MS,
+  onRecord?: (applied: AppliedSlot, bytes: number) => void,
+): (entry: Pick<SlotEntry, 'slot' | 'value'>) => AppliedSlot | null {
+  const driver = new MachineDriver(ABSENT_MACHINE, null);
   driver.index = Number.POSITIVE_INFINITY;
   let latest: AppliedSlot | null = null;
-  const commands = { add: (applied: AppliedSlot): void => void (latest = applied) };
-  const applier = createOfflineApplier({ metadata, driver, commands, sessionIdleMs });
+  const add = (applied: AppliedSlot, bytes: number): void => {
+    latest = applied;
+    onRecord?.(applied, bytes);
+  };
+  const applier = createOfflineApplier({ metadata, driver, commands: { add }, sessionIdleMs });
   return ({ slot, value }) => {
     // It never pauses, so one step applies the whole slot.
     applier.apply(slot, value).next();

@@ -2,6 +2,7 @@
  * A sorted set. Its items are stored in short chunks, so that insertion and removal stay cheap even with a hundred
  * thousand of them.
  */
+import { partitionPoint } from '@kvd/store-protocol';
 
 const CHUNK_ITEMS_MAX = 1_024;
 
@@ -126,16 +127,4 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
     const index = partitionPoint(this.chunks, (chunk) => isBefore(chunk[chunk.length - 1] as Item));
     return Math.min(index, this.chunks.length - 1);
   }
-}
-
-/** Binary search: returns the index of the first element for which `isBefore` is false, or else the array's length. */
-function partitionPoint<T>(sorted: readonly T[], isBefore: (element: T) => boolean): number {
-  let low = 0;
-  let high = sorted.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (isBefore(sorted[middle] as T)) low = middle + 1;
-    else high = middle;
-  }
-  return low;
 }

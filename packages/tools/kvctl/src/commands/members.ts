@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
-import { progressOf } from '@kvd/protocol';
+import { type ChangeProgress, waitForChange } from '@kvd/protocol';
 import { MembersProgress } from '../members/members-progress.js';
 import {
   aftermathLines,
@@ -165,22 +165,22 @@ export async function waitUntilDone(
 ): Promise<MembersReport | null> {
   const deadlineMs = performance.now() + waitMs;
   const progressView = new MembersProgress(context.out);
-  let report = initialReport;
-  try {
-    for (;;) {
-      const progress = progressOf(change, report, initialReport.leader);
-      if (progress.isDone) return report;
-      progressView.show(progress);
-      if (stop.signal.aborted || performance.now() > deadlineMs) {
-        progressView.end();
-        context.out.log(
-          `kvctl: not done yet (${progress.stage}); the change continues, and kvctl member list shows its progress`,
-        );
-        return null;
-      }
+  const nextReport = async (progress: ChangeProgress): Promise<MembersReport | null> => {
+    progressView.show(progress);
+    if (!stop.signal.aborted && performance.now() <= deadlineMs) {
       await sleep(POLL_MS, undefined, { signal: stop.signal }).catch(() => undefined);
-      report = await client.list();
+      return client.list();
     }
+    progressView.end();
+    context.out.log(
+      `kvctl: not done yet (${progress.stage}); the change continues, and kvctl member list shows its progress`,
+    );
+    return null;
+  };
+  try {
+    const wait = { change, leaderBefore: initialReport.leader, nextReport };
+    const { isDone, report } = await waitForChange(initialReport, wait);
+    return isDone ? report : null;
   } finally {
     progressView.end();
   }

@@ -2,7 +2,7 @@
 import { KvdError } from '@kvd/client';
 import type { MemberChange, MembersReport } from '@kvd/store-protocol';
 import type { MembersClient } from './members-client.js';
-import { progressOf } from '@kvd/protocol';
+import { waitForChange } from '@kvd/protocol';
 
 /** Each attempt that fails leaves the cluster without a leader for a moment. */
 const ATTEMPTS_MAX = 3;
@@ -25,19 +25,26 @@ export async function moveLeader(
   mayRetry: () => boolean,
 ): Promise<LeaderMove> {
   const { leader: leaderBefore } = await client.list();
-  for (let attempt = 1; ; attempt += 1) {
+  const responses: (MembersReport | null)[] = [];
+  const attempt = async (): Promise<MembersReport> => {
     const response = await client.request({ change, plan: false, force: false }).catch((error: unknown) => {
       if (error instanceof KvdError && error.outcome === 'unknown') return null;
       throw error;
     });
-    const report = await client.list().catch((error: Error) => {
+    responses.push(response);
+    return client.list().catch((error: Error) => {
       throw new KvdError('KVD_OUTCOME_UNKNOWN', `the current leader is unknown: ${error.message}`);
     });
-    const { isDone } = progressOf(change, report, leaderBefore);
-    // A leader that has just been elected has not heard from all members yet, so the response to the transfer is more
-    // complete.
-    if (isDone && response?.leader === report.leader) return { hasMoved: true, report: response };
-    if (isDone) return { hasMoved: true, report: { ...report, message: response?.message ?? '' } };
-    if (attempt === ATTEMPTS_MAX || !mayRetry()) return { hasMoved: false, report };
-  }
+  };
+  const { isDone, report } = await waitForChange(await attempt(), {
+    change,
+    leaderBefore,
+    nextReport: async () => (responses.length < ATTEMPTS_MAX && mayRetry() ? attempt() : null),
+  });
+  if (!isDone) return { hasMoved: false, report };
+  // A leader that has just been elected has not heard from all members yet, so the response to the transfer is more
+  // complete.
+  const response = responses.at(-1);
+  if (response?.leader === report.leader) return { hasMoved: true, report: response };
+  return { hasMoved: true, report: { ...report, message: response?.message ?? '' } };
 }
