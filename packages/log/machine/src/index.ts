@@ -1,6 +1,6 @@
 /** Runs an application's own state machine on the replicated log, without I/O. README.md says where to begin reading. */
 export type * from './api.js';
-export { checkUnknownOutcomes, withKnownOutcome } from './calls/entry-reader.js';
+export { checkReaderOptions, withKnownOutcome } from './calls/entry-reader.js';
 export {
   ClientSubmitter,
   type RemoteClient,

@@ -151,8 +151,6 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         log: this.handle,
         state,
         sent,
-        options,
-        ports,
         clock: this.clock,
         whyNotReady,
         observer: () => this.observer,
@@ -230,7 +228,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       },
       resumeQueuedWork: () => {
         this.service?.resumeQueuedWork();
-        this.leaderTasks.pump();
+        this.leaderTasks.waiters.check();
         if (this.waiters.all.length > 0) this.waiters.check();
       },
       onApplied: (entry) => {
@@ -461,7 +459,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private async shutDown(isGraceful: boolean, onStateSaved: () => void): Promise<void> {
     const { log, ports } = this;
     const { loop, leadership, slots } = this.handle;
-    this.leaderTasks.close();
+    this.leaderTasks.waiters.close();
     if (isGraceful && this.state !== null) await this.saveStateIfNeeded(this.state);
     onStateSaved();
     const waitBriefly = (isDone: () => boolean): Promise<void> => {
@@ -523,7 +521,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     for (const call of this.memberChanges.calls) call.giveUp('KVD_CLOSED', whyClosed, closeReason);
     this.service?.close(whyClosed, closeReason);
     this.service = null;
-    this.leaderTasks.close();
+    this.leaderTasks.waiters.close();
     this.handle.state.stopApplying();
     void this.state?.close();
   }

@@ -14,7 +14,7 @@ import { EventPublisher } from './event-publisher.js';
 import { AWAITS_UPGRADE } from './events/outbox.js';
 import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
-import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
+import type { StateObserver } from './ports.js';
 import { ArchiveRecords } from './recovery/archive-records.js';
 import { Backups } from './recovery/backups.js';
 import { isCaughtUp, proposeHere, sendRequest } from './requests.js';
@@ -37,8 +37,6 @@ export interface MachineServiceDependencies {
   readonly log: LogHandle;
   readonly state: MachineState;
   readonly sent: SentGroups;
-  readonly options: MachineOptions;
-  readonly ports: MachinePorts;
   readonly clock: LogClock;
   readonly whyNotReady: () => string;
   readonly observer: () => StateObserver | null;
@@ -83,35 +81,26 @@ export class MachineService {
   private isClosed = false;
 
   constructor(private readonly deps: MachineServiceDependencies) {
-    const { log, state, sent, ports, clock, whyNotReady } = deps;
+    const { log, state, sent, clock, whyNotReady } = deps;
     const leaderTerm = new LeaderTerm(log, state);
     this.leaderTerm = leaderTerm;
     this.finder = new OutcomeFinder(log, state);
-    this.submitter = new Submitter(log, state, sent, ports, this.finder, whyNotReady);
-    this.clients = new ClientSubmitter({
-      log,
-      state,
-      writer: ports.buffers.createWriter(),
-      steadyMs: ports.steadyMs,
-      whyNotReady,
-      checkId: (id) => this.submitter.checkId(id),
-    });
-    this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
+    this.submitter = new Submitter(log, state, sent, this.finder, whyNotReady);
+    this.clients = new ClientSubmitter(log, state, this.submitter, whyNotReady);
+    this.reader = new Reader(log, state, state.ports.steadyMs, whyNotReady);
     this.indexRepairer = new IndexRepairer(log, state, deps.onUnrepairedIndex);
     this.agreement = new OutcomeAgreement(log, state);
     this.archive = new ArchiveRecords(log, state, this.agreement);
     this.entries = new EntryReader(log, state, this.indexRepairer, this.agreement, this.reader);
     this.events = new EventReader(log, state, this.entries);
     this.publisher = new EventPublisher(log, state, leaderTerm);
-    this.backups = new Backups(log, state, this.reader, ports.steadyMs);
+    this.backups = new Backups(log, state, this.reader, state.ports.steadyMs);
     this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);
     this.divergenceReports = new DivergenceReports(log);
     this.handOver = new SnapshotHandOver(log, state);
     this.founding = new Founding(log, state);
-    this.timers = state.driver.hasTimers
-      ? new TimerScheduler({ log, state, ports, clock, leaderTerm })
-      : null;
+    this.timers = state.driver.hasTimers ? new TimerScheduler(log, state, clock, leaderTerm) : null;
   }
 
   /** True if the leader must not propose the application's commands now. */
@@ -136,7 +125,9 @@ export class MachineService {
 
   /** True if the application waits for each slot, so that a follower applies it at once. */
   get awaitsSlots(): boolean {
-    return this.hasPendingCalls || this.entries.isWaiting || this.deps.observer()?.isActive() === true;
+    return (
+      this.hasPendingCalls || this.entries.waiters.all.length > 0 || this.deps.observer()?.isActive() === true
+    );
   }
 
   /** Why a newer version of the machine is not in effect yet, or ''. */
@@ -181,14 +172,13 @@ export class MachineService {
     this.submitter.pump();
     this.clients.pump();
     this.reader.pump();
-    this.entries.pump();
+    this.entries.waiters.check();
     this.timers?.pump();
     this.reportApplied();
   }
 
   onTick(): void {
     this.deps.state.guard.onMembers(this.deps.log.cluster.members);
-    const nowMs = this.deps.ports.steadyMs();
     this.agreement.tick();
     this.flushJournal();
     this.versions.tick();
@@ -197,9 +187,9 @@ export class MachineService {
     this.clients.tick();
     this.reader.tick();
     this.backups.ticks.check();
-    this.finder.tick(nowMs);
+    this.finder.tick(this.deps.state.ports.steadyMs());
     this.indexRepairer.tick();
-    this.entries.tick(nowMs);
+    this.entries.tick();
     this.publisher.tick();
     this.archive.tick();
     this.proposeIdRetention();
@@ -213,38 +203,33 @@ export class MachineService {
 
   onStateReplaced(): void {
     this.reported.wasRestored = true;
-    if (this.repairedAtMs === 'repairing') this.repairedAtMs = this.deps.ports.steadyMs();
+    if (this.repairedAtMs === 'repairing') this.repairedAtMs = this.deps.state.ports.steadyMs();
     this.submitter.onStateReplaced();
     this.entries.onRepaired();
   }
 
   /** The log replaces a state that differs from the majority's. Without a majority, only the operator can choose one. */
   onDiverged(divergence: Divergence): void {
-    const { log, ports } = this.deps;
+    const { log, state } = this.deps;
     const { isSplit, isLogIntact } = divergence;
+    if (isSplit) return this.stopWithoutMajority(divergence);
     const where = placeOf(divergence);
-    if (!isSplit) {
-      const reason = `this replica has diverged from the majority ${where}`;
-      const stop = (message: string): void =>
-        this.deps.fail(
-          Object.assign(new KvdError('KVD_STATE_DIVERGED', message), { index: divergence.index }),
-        );
-      if (log.cluster.members.filter(({ role }) => role !== 'witness').length === 1)
+    const reason = `this replica has diverged from the majority ${where}`;
+    const stop = (message: string): void =>
+      this.deps.fail(Object.assign(new KvdError('KVD_STATE_DIVERGED', message), { index: divergence.index }));
+    if (log.cluster.members.filter(({ role }) => role !== 'witness').length === 1)
+      return stop(
+        `the machine's storage contradicts the recorded outcome ${where}, and no peer can repair it. Empty that storage, so that it is rebuilt from the log, and run the program that has the original rules`,
+      );
+    if (isLogIntact === true) {
+      if (this.repairedAtMs !== 'repairing' && state.ports.steadyMs() - this.repairedAtMs < PROBATION_MS)
         return stop(
-          `the machine's storage contradicts the recorded outcome ${where}, and no peer can repair it. Empty that storage, so that it is rebuilt from the log, and run the program that has the original rules`,
+          `${reason}, and was repaired less than ${PROBATION_MS / 60_000} minutes ago. ${CHECK_THE_PROGRAM}`,
         );
-      if (isLogIntact === true) {
-        if (this.repairedAtMs !== 'repairing' && ports.steadyMs() - this.repairedAtMs < PROBATION_MS)
-          return stop(
-            `${reason}, and was repaired less than ${PROBATION_MS / 60_000} minutes ago. ${CHECK_THE_PROGRAM}`,
-          );
-        this.repairedAtMs = 'repairing';
-      }
-      this.entries.onDiverged(reason);
-      this.backups.fail(new KvdError('KVD_STATE_DIVERGED', `${reason}; back up another replica`));
-      return;
+      this.repairedAtMs = 'repairing';
     }
-    this.stopWithoutMajority(divergence);
+    this.entries.onDiverged(reason);
+    this.backups.fail(new KvdError('KVD_STATE_DIVERGED', `${reason}; back up another replica`));
   }
 
   private stopWithoutMajority(divergence: Divergence): void {
@@ -260,8 +245,9 @@ export class MachineService {
   close(reason: string, cause: Error | undefined): void {
     this.isClosed = true;
     this.agreement.close();
-    for (const { calls } of [this.submitter, this.reader, this.finder, this.entries])
+    for (const { calls } of [this.submitter, this.reader, this.finder])
       for (const call of calls) call.giveUp('KVD_CLOSED', reason, cause);
+    this.entries.waiters.close();
     this.clients.close(reason);
     this.backups.close(new KvdError('KVD_CLOSED', `${reason}; the backup is incomplete`));
     this.indexRepairer.close();
@@ -294,11 +280,11 @@ export class MachineService {
 
   /** Writes at once, and then not again before the end of this turn of the event loop. */
   private flushJournal(): void {
-    const { state, log, ports } = this.deps;
+    const { state, log } = this.deps;
     if (this.journalFlush !== 'idle') this.journalFlush = 'wanted-again';
     else if (state.outcomes.flush(log.slots.durableChosenThrough)) {
       this.journalFlush = 'written';
-      ports.endOfTurn(() => {
+      state.ports.endOfTurn(() => {
         const isWanted = this.journalFlush === 'wanted-again' && !this.isClosed;
         this.journalFlush = 'idle';
         if (isWanted) this.flushJournal();
@@ -321,8 +307,8 @@ export class MachineService {
 
   /** The retention of ids decides what is applied, so the leader's option takes effect through the log. */
   private proposeIdRetention(): void {
-    const { log, state, options } = this.deps;
-    const { idRetentionMs: retentionMs = IDEMPOTENCY_TTL_MS } = options;
+    const { log, state } = this.deps;
+    const { idRetentionMs: retentionMs = IDEMPOTENCY_TTL_MS } = state.options;
     if (retentionMs === state.metadata.ids.retentionMs || this.isProposingRetention) return;
     if (this.leaderTerm.current === 0) return;
     this.isProposingRetention = true;

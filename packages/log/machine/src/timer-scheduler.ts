@@ -10,7 +10,6 @@ import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import type { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
-import type { MachinePorts } from './ports.js';
 import { proposeHere } from './requests.js';
 import type { EncodedTimer } from './driver/machine-driver.js';
 import type { MachineState } from './state/machine-state.js';
@@ -19,14 +18,6 @@ import { newSessionId } from './deduplication/sessions.js';
 /** A timer that its command has not changed is repeated after this long, and then half as often each time. */
 const REPEAT_MS_MIN = 100;
 const REPEAT_MS_MAX = 5_000;
-
-export interface TimerSchedulerDependencies {
-  readonly log: LogHandle;
-  readonly state: Pick<MachineState, 'appliedThrough' | 'isAtSlotBoundary' | 'nextTimer'>;
-  readonly ports: Pick<MachinePorts, 'steadyMs' | 'random' | 'trace'>;
-  readonly clock: LogClock;
-  readonly leaderTerm: LeaderTerm;
-}
 
 export class TimerScheduler {
   /** What nextTimer() has returned, and for which state. */
@@ -45,8 +36,13 @@ export class TimerScheduler {
   private readonly session: string;
   private sequence = 0;
 
-  constructor(private readonly deps: TimerSchedulerDependencies) {
-    this.session = newSessionId(deps.ports.random);
+  constructor(
+    private readonly log: LogHandle,
+    private readonly state: Pick<MachineState, 'appliedThrough' | 'isAtSlotBoundary' | 'nextTimer' | 'ports'>,
+    private readonly clock: LogClock,
+    private readonly leaderTerm: LeaderTerm,
+  ) {
+    this.session = newSessionId(state.ports.random);
   }
 
   /** Only a tick and a change of the state make a timer due, so that no other input has to. */
@@ -55,8 +51,8 @@ export class TimerScheduler {
   }
 
   pump(): void {
-    const { state, clock, ports } = this.deps;
-    const leadership = this.deps.leaderTerm.current;
+    const { state, clock } = this;
+    const leadership = this.leaderTerm.current;
     if (leadership === 0 || this.isProposing || !state.isAtSlotBoundary) return;
     const slot = state.appliedThrough;
     if (this.next?.slot !== slot || this.next.leadership !== leadership)
@@ -66,11 +62,12 @@ export class TimerScheduler {
     const { timer } = this.next;
     if (this.lastFired !== null && !isSameTimer(timer, this.lastFired.timer)) this.lastFired = null;
     if (timer === null || !clock.isReady || clock.nowMs() < timer.atMs) return;
-    if (this.lastFired === null || ports.steadyMs() >= this.lastFired.repeatAtMs) this.fire(timer);
+    if (this.lastFired === null || state.ports.steadyMs() >= this.lastFired.repeatAtMs) this.fire(timer);
   }
 
   private fire(timer: EncodedTimer): void {
-    const { log, clock, ports } = this.deps;
+    const { log, clock } = this;
+    const { ports } = this.state;
     const delayMs = Math.min(REPEAT_MS_MAX, 2 * (this.lastFired?.delayMs ?? REPEAT_MS_MIN / 2));
     if (delayMs === REPEAT_MS_MAX)
       ports.trace.event('warn', 'timer-not-cleared', { replica: log.identity.replicaId, atMs: timer.atMs });

@@ -15,6 +15,7 @@ export class Waiters {
   }
 
   check(): void {
+    if (this.all.length === 0) return;
     for (const waiter of this.all.splice(0)) {
       if (this.isClosed || waiter.isDone()) waiter.resolve();
       else this.all.push(waiter);

@@ -84,7 +84,7 @@ const seenMs = uint('cluster time');
 export const ownerCodec = str('owner', 8);
 
 const ENTRIES = {
-  /** A group without `seenMs`, as in the logs of release 0.7.0. It is only read. */
+  /** A group without `seenMs`, as in the logs of release 0.7.0. Only a timer's command is still written so, because it is never resent. */
   group: [1, { ...groupHeader, commands }],
   /** The two steps of a change of version (version-manager.ts). */
   'prepare-version': [2, { version }],

@@ -1,7 +1,7 @@
 /** Describes a closed replica, an archive or a backup, and lists the commands of the first two. */
 import { NO_ADDRESS } from '@kvd/host';
 import {
-  checkUnknownOutcomes,
+  checkReaderOptions,
   inspectBackup,
   inspectReplica,
   inspectSource,
@@ -119,9 +119,7 @@ export async function* storedEntries(
   ]);
   if (data !== undefined && archive !== undefined)
     throw new KvdError('KVD_BAD_REQUEST', 'storedEntries() takes either data or archive');
-  if (from !== undefined && (!Number.isSafeInteger(from) || from < 1))
-    throw new KvdError('KVD_BAD_REQUEST', 'from must be the index of a command, an integer of at least 1');
-  checkUnknownOutcomes(unknownOutcomes);
+  checkReaderOptions({ from, unknownOutcomes });
   const sources = new Sources(scratch);
   try {
     const entries =

@@ -4,28 +4,27 @@
  */
 import { type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { Slot, SlotEntry } from '@kvd/paxos';
-import { checkOptionNames, KvdError, messageOf, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
+import { checkOptionNames, KvdError, messageOf, onAbort, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
 import { decodeValue } from '@kvd/protocol/machine';
+import { asPromise } from '@kvd/storage';
 import type { EntriesOptions, LogEntry, UncertainLogEntry } from '../api.js';
 import type { CommandContext } from '../machine.js';
 import { foreignPositionError } from '../metadata/index-jumps.js';
 import { type AppliedSlot, lackingIn, withOutcomesFrom } from '../command-index/index-records.js';
-import type { IndexRange } from '../outcomes/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
 import type { OutcomeAgreement } from '../peers/outcome-agreement.js';
 import { OutcomeTable } from '../outcomes/outcome-runs.js';
 import { appliedCommandsOf } from '../state/offline-applier.js';
 import type { EncodedCommand } from '../wire.js';
-import { Call, checkCallOptions } from './call.js';
+import { checkCallOptions, checkFlag } from './call.js';
 import type { Reader } from './reader.js';
+import { Waiters } from '../waiting.js';
 
 /** A reader waits this long for a connected peer that may know an outcome. */
 const LOOK_UP_MS = 5_000;
 
-interface Waiter {
-  readonly call: Call<unknown>;
-  readonly isDone: () => boolean;
-}
+/** Waits for a condition, and throws once the iteration must end. */
+type WaitFor = (isDone: () => boolean) => Promise<void>;
 
 /** One iteration of entries() or events(). */
 export interface Reading {
@@ -33,11 +32,12 @@ export interface Reading {
   readonly firstIndex: number;
   /** Throws once the iteration must end. */
   readonly check: () => void;
-  readonly waitFor: (isDone: () => boolean) => Promise<void>;
+  readonly waitFor: WaitFor;
 }
 
 export class EntryReader {
-  private waiters: Waiter[] = [];
+  /** The service checks them in the main loop, and closes them at its end. */
+  readonly waiters = new Waiters();
   private ticks = 0;
   /** Replaced when the state diverges, which ends the readers that have begun before. */
   private epoch: { failure: KvdError | null } = { failure: null };
@@ -50,36 +50,24 @@ export class EntryReader {
     private readonly reader: Pick<Reader, 'read'>,
   ) {}
 
-  get isWaiting(): boolean {
-    return this.waiters.some(({ call }) => !call.isSettled);
-  }
-
-  get calls(): readonly Call<unknown>[] {
-    return this.waiters.map(({ call }) => call);
-  }
-
-  /** @param checkOpen throws once the log is closed */
-  async *entries(options: EntriesOptions<boolean>, checkOpen: () => void): AsyncGenerator<UncertainLogEntry> {
-    this.state.commands.readers += 1;
-    try {
-      yield* this.read(options, checkOpen);
-    } finally {
-      this.state.commands.readers -= 1;
-    }
-  }
-
   /** Checks the options and the position of a reader. @throws KvdError */
   async begin(name: string, options: EntriesOptions<boolean>, checkOpen: () => void): Promise<Reading> {
     const { state, epoch } = this;
-    const { from, follow = true, signal } = checkOptions(name, options);
+    checkReaderOptions(checkOptionNames(name, options, ['from', 'follow', 'unknownOutcomes', 'signal']));
+    const { from, follow = true, signal } = options;
+    if (signal !== undefined) checkCallOptions(name, { signal });
     const check = (): void => {
       checkOpen();
       if (epoch.failure !== null) throw epoch.failure;
       if (signal?.aborted === true) checkCallOptions(name, { signal });
     };
-    const waitFor = (isDone: () => boolean): Promise<void> => {
+    const waitFor: WaitFor = async (isDone) => {
       check();
-      return this.until(isDone, signal);
+      if (isDone()) return;
+      const unwatch = signal && onAbort(signal, () => this.waiters.check());
+      await this.waiters.next(() => isDone() || epoch.failure !== null || signal?.aborted === true);
+      unwatch?.();
+      check();
     };
     check();
     if (from === undefined) await waitFor(() => !this.isBeginningPending);
@@ -104,6 +92,16 @@ export class EntryReader {
         if (!(error instanceof KvdError) || error.nextIndex === undefined) throw error;
         index = error.nextIndex;
       }
+    }
+  }
+
+  /** @param checkOpen throws once the log is closed */
+  async *entries(options: EntriesOptions<boolean>, checkOpen: () => void): AsyncGenerator<UncertainLogEntry> {
+    this.state.commands.readers += 1;
+    try {
+      yield* this.read(options, checkOpen);
+    } finally {
+      this.state.commands.readers -= 1;
     }
   }
 
@@ -139,7 +137,12 @@ export class EntryReader {
         .filter(({ end }) => end > Math.max(next, askedTo));
       if (lacking[0] !== undefined && lacking[0].first <= next) {
         askedTo = lacking.at(-1)?.end ?? next;
-        await this.lookUp(lacking, waitFor);
+        let isAnswered = false;
+        void this.agreement.lookUp(lacking, LOOK_UP_MS).then(() => {
+          isAnswered = true;
+          this.waiters.check();
+        });
+        await waitFor(() => isAnswered);
         continue;
       }
       const end = lacking[0]?.first ?? Number.POSITIVE_INFINITY;
@@ -158,32 +161,18 @@ export class EntryReader {
     }
   }
 
-  pump(): void {
-    if (this.waiters.length === 0) return;
-    for (const { call, isDone } of this.waiters) if (isDone()) call.resolve(undefined);
-    this.waiters = this.waiters.filter(({ call }) => !call.isSettled);
-  }
-
-  tick(nowMs: number): void {
+  tick(): void {
     this.ticks += 1;
-    for (const { call } of this.waiters) call.check(nowMs, 'KVD_TIMEOUT', 'a command');
   }
 
   /** What the readers have delivered may not be the lineage of the other replicas. */
   onDiverged(reason: string): void {
     this.epoch.failure = new KvdError('KVD_STATE_DIVERGED', `${reason}; read at another replica`);
-    for (const { call } of this.waiters) call.reject(this.epoch.failure);
+    this.waiters.check();
   }
 
   onRepaired(): void {
     if (this.epoch.failure !== null) this.epoch = { failure: null };
-  }
-
-  private async until(isDone: () => boolean, signal: AbortSignal | undefined): Promise<void> {
-    if (isDone()) return;
-    const call = new Call<unknown>(Number.POSITIVE_INFINITY, signal);
-    this.waiters.push({ call, isDone });
-    await call.promise;
   }
 
   /**
@@ -195,7 +184,7 @@ export class EntryReader {
     from: number,
     follow: boolean,
     signal: AbortSignal | undefined,
-    waitFor: (isDone: () => boolean) => Promise<void>,
+    waitFor: WaitFor,
   ): Promise<void> {
     const { state } = this;
     const isAhead = (): boolean => from > state.metadata.nextIndex;
@@ -215,18 +204,6 @@ export class EntryReader {
     }
   }
 
-  private async lookUp(
-    ranges: readonly IndexRange[],
-    waitFor: (isDone: () => boolean) => Promise<void>,
-  ): Promise<void> {
-    let isDone = false;
-    void this.agreement.lookUp(ranges, LOOK_UP_MS).then(() => {
-      isDone = true;
-      this.pump();
-    });
-    await waitFor(() => isDone);
-  }
-
   /** True while commands before `firstIndex` may yet be indexed. */
   private get isBeginningPending(): boolean {
     return this.indexRepairer.isPendingBefore(this.state.commands.firstIndexedSlot);
@@ -240,16 +217,19 @@ export class EntryReader {
   private async readBatches(
     index: number,
     maySkip: boolean,
-    waitFor: (isDone: () => boolean) => Promise<void>,
+    waitFor: WaitFor,
   ): Promise<readonly (readonly [AppliedSlot, Uint8Array])[]> {
     const { commands } = this.state;
     const { slots: log } = this.log;
     const retryAfter = (isDone: () => boolean): Promise<[]> => waitFor(isDone).then(() => []);
     const isRetained = async (): Promise<boolean> => {
-      await this.settle();
+      commands.trim(log.deletingThrough, log.durableChosenThrough);
+      // If that fails, so does the read.
+      await commands.settle().catch(() => undefined);
       if (index < commands.firstIndex)
         await waitFor(() => index >= commands.firstIndex || !this.isBeginningPending);
-      return this.checkRetained(index, maySkip);
+      if (index < commands.firstIndex && !maySkip) throw this.compactedError(index);
+      return index >= commands.firstIndex;
     };
     if (!(await isRetained()) || index > commands.lastIndex) return [];
     const { generation } = commands;
@@ -310,19 +290,6 @@ export class EntryReader {
     return holeError(index, reason, nextIndex);
   }
 
-  private async settle(): Promise<void> {
-    const { commands } = this.state;
-    commands.trim(this.log.slots.deletingThrough, this.log.slots.durableChosenThrough);
-    // If that fails, so does the read.
-    await commands.settle().catch(() => undefined);
-  }
-
-  private checkRetained(index: number, maySkip: boolean): boolean {
-    const isRetained = index >= this.state.commands.firstIndex;
-    if (!isRetained && !maySkip) throw this.compactedError(index);
-    return isRetained;
-  }
-
   compactedError(index: number): KvdError {
     const { commands, metadata } = this.state;
     return new KvdError(
@@ -342,10 +309,9 @@ export class EntryReader {
       return (end < 0 ? copies : copies.slice(0, end)) as Uint8Array[];
     }
     const wanted = new Set(stored);
-    const entries = await new Promise<readonly SlotEntry[]>((resolve, reject) =>
-      this.log.slots.read(first, stored.at(-1) ?? first, PAGE_BYTES_MAX, (error, result) =>
-        error === null ? resolve(result) : reject(error),
-      ),
+    const last = stored.at(-1) ?? first;
+    const entries = await asPromise<SlotEntry[]>((done) =>
+      this.log.slots.read(first, last, PAGE_BYTES_MAX, done),
     );
     return entries.flatMap(({ slot, value }) =>
       wanted.has(slot) && value.type === 'batch' ? value.bytes : [],
@@ -365,27 +331,12 @@ export function holeError(index: number, reason: string, nextIndex: number): Kvd
   return Object.assign(new KvdError('KVD_STORAGE', message), { nextIndex });
 }
 
-/** @throws KvdError KVD_BAD_REQUEST */
-function checkOptions(name: string, options: EntriesOptions<boolean>): EntriesOptions<boolean> {
-  const { from, follow, unknownOutcomes, signal } = checkOptionNames(name, options, [
-    'from',
-    'follow',
-    'unknownOutcomes',
-    'signal',
-  ]);
+/** Checks the options that all readers of commands have. @throws KvdError KVD_BAD_REQUEST */
+export function checkReaderOptions({ from, follow, unknownOutcomes }: EntriesOptions<boolean>): void {
   if (from !== undefined && (!Number.isSafeInteger(from) || from < 1))
     throw new KvdError('KVD_BAD_REQUEST', 'from must be the index of a command, an integer of at least 1');
-  if (follow !== undefined && typeof follow !== 'boolean')
-    throw new KvdError('KVD_BAD_REQUEST', 'follow must be true or false');
-  checkUnknownOutcomes(unknownOutcomes);
-  if (signal !== undefined) checkCallOptions(name, { signal });
-  return options;
-}
-
-/** @throws KvdError KVD_BAD_REQUEST */
-export function checkUnknownOutcomes(value: unknown): void {
-  if (value !== undefined && typeof value !== 'boolean')
-    throw new KvdError('KVD_BAD_REQUEST', 'unknownOutcomes must be true or false');
+  checkFlag('follow', follow);
+  checkFlag('unknownOutcomes', unknownOutcomes);
 }
 
 /** @throws KvdError KVD_OUTCOME_UNKNOWN */

@@ -7,7 +7,6 @@ import type { LogHandle } from '@kvd/log-core';
 import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, KvdError, type MsgpackWriter } from '@kvd/protocol';
 import { prepareValue } from '@kvd/protocol/machine';
 import type { SubmitOptions } from '../api.js';
-import type { MachinePorts } from '../ports.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
 import { encodedGroupCodec } from '../wire.js';
@@ -43,13 +42,12 @@ export class Submitter {
     private readonly log: LogHandle,
     private readonly state: MachineState,
     private readonly sent: SentGroups,
-    private readonly ports: MachinePorts,
     private readonly finder: OutcomeFinder,
     private readonly whyNotReady: () => string,
   ) {
     this.seenMs = state.clusterMs;
-    this.queue = new GroupQueue(ports.buffers.createWriter());
-    this.writer = ports.buffers.createWriter();
+    this.queue = new GroupQueue(state.ports.buffers.createWriter());
+    this.writer = state.ports.buffers.createWriter();
   }
 
   get pendingCommands(): number {
@@ -106,7 +104,7 @@ export class Submitter {
       for (const submission of sent.withoutOutcome.splice(0)) this.finder.find(submission.id, submission);
     if (this.untimed.length === 0 && (this.queuedCommands === 0 || sent.size >= SENT_GROUPS_MAX)) return;
     // The timeouts of one turn begin together, which saves a reading of two clocks for each command.
-    const nowMs = this.ports.steadyMs();
+    const nowMs = this.state.ports.steadyMs();
     for (const submission of this.untimed) submission.deadlineMs = nowMs + submission.timeoutMs;
     this.untimed = [];
     while (this.queuedCommands > 0 && sent.size < SENT_GROUPS_MAX && isCaughtUp(this.log)) {
@@ -163,7 +161,7 @@ export class Submitter {
   }
 
   tick(): void {
-    const nowMs = this.ports.steadyMs();
+    const nowMs = this.state.ports.steadyMs();
     if (this.queuedCommands > 0) {
       const obstacle = obstacleOf(this.whyNotReady, EARLIER_COMMANDS);
       this.queue.filter((submission) => this.checkQueued(submission, nowMs, obstacle));

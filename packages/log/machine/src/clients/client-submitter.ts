@@ -29,6 +29,7 @@ import {
 } from '../deduplication/client-sessions.js';
 import type { MachineState } from '../state/machine-state.js';
 import { type EncodedCommand, type Entry, entryCodec, type Message } from '../wire.js';
+import type { Submitter } from '../calls/submitter.js';
 
 /** How long a request may wait for this replica's state, for a peer's result or for its client to read. */
 const ANSWER_MS = 10_000;
@@ -91,17 +92,6 @@ export interface Batch {
   inquiry: PeerInquiry | null;
 }
 
-export interface ClientSubmitterDependencies {
-  readonly log: LogHandle;
-  readonly state: Pick<MachineState, 'metadata'>;
-  /** Encodes the entries, in the memory of the log's pool. Their requests release them. */
-  readonly writer: MsgpackWriter;
-  readonly steadyMs: () => number;
-  readonly whyNotReady: () => string;
-  /** @throws KvdError if a command cannot have this id now */
-  readonly checkId: (id: string) => void;
-}
-
 export class ClientSubmitter {
   private readonly batches = new Set<Batch>();
   /** Those that the leader has answered. */
@@ -112,7 +102,17 @@ export class ClientSubmitter {
     { readonly through: number; readonly after: number }
   >();
 
-  constructor(private readonly deps: ClientSubmitterDependencies) {}
+  /** Encodes the entries, in the memory of the log's pool. Their requests release them. */
+  private readonly writer: MsgpackWriter;
+
+  constructor(
+    private readonly log: LogHandle,
+    private readonly state: Pick<MachineState, 'metadata' | 'ports'>,
+    private readonly submitter: Pick<Submitter, 'checkId'>,
+    private readonly whyNotReady: () => string,
+  ) {
+    this.writer = state.ports.buffers.createWriter();
+  }
 
   get hasPendingCalls(): boolean {
     return this.batches.size > 0;
@@ -122,7 +122,7 @@ export class ClientSubmitter {
   serve(client: RemoteClient, request: SessionRequest, respond: Respond): void {
     const refusal = this.refusal;
     if (refusal !== null) return respond(errorResponseOf(refusal), true);
-    this.deps.log.loop.wake();
+    this.log.loop.wake();
     if (request.type === 'submit') this.submit(client, request, respond);
     else if (request.type === 'open-session') this.open(client, request.key, respond);
     else
@@ -136,7 +136,7 @@ export class ClientSubmitter {
   }
 
   tick(): void {
-    const nowMs = this.deps.steadyMs();
+    const nowMs = this.state.ports.steadyMs();
     for (const batch of this.decided) {
       if (batch.client.isClosed || nowMs >= batch.deadlineMs)
         this.fail(batch, 'this replica did not get the outcome of the command in time');
@@ -151,7 +151,7 @@ export class ClientSubmitter {
   }
 
   onQuery(from: ReplicaId, query: Message<'result-query'>): void {
-    const { log, state } = this.deps;
+    const { log, state } = this;
     const { clients } = state.metadata;
     const session = clients.get(query);
     const isBehind = session === undefined ? !clients.hasEnded(query) : session.last < query.sequence;
@@ -170,7 +170,7 @@ export class ClientSubmitter {
   }
 
   private get refusal(): KvdError | null {
-    const { log, whyNotReady } = this.deps;
+    const { log, whyNotReady } = this;
     const { refusal } = log.trust;
     if (refusal !== null) return new KvdError(refusal.code, refusal.message);
     if (isCaughtUp(log)) return null;
@@ -183,7 +183,7 @@ export class ClientSubmitter {
   private open(client: RemoteClient, key: string, respond: Respond): void {
     // The log and its archives need not keep the addresses of clients.
     this.propose({ type: 'open-client', key, owner: crc32(client.owner).toString(16) }, respond, (isOpen) => {
-      const session = this.deps.state.metadata.clients.withKey(key);
+      const session = this.state.metadata.clients.withKey(key);
       session?.attach(client);
       if (session !== undefined) return respond({ type: 'session', number: session.number }, true);
       const error = isOpen
@@ -198,7 +198,7 @@ export class ClientSubmitter {
 
   private submit(client: RemoteClient, request: ClientRequest<'submit'>, respond: Respond): void {
     const { key, number, acknowledged, calls } = request;
-    const table = this.deps.state.metadata.clients;
+    const table = this.state.metadata.clients;
     if (table.hasEnded(request)) return respond(sessionEnded('not-done'), true);
     const omitted = this.omitted.get(client);
     const after = omitted?.through === request.after ? omitted.after : request.after;
@@ -224,7 +224,7 @@ export class ClientSubmitter {
       sequences,
       through,
       refusals,
-      deadlineMs: this.deps.steadyMs() + ANSWER_MS,
+      deadlineMs: this.state.ports.steadyMs() + ANSWER_MS,
       phase: 'proposed',
       found: session === undefined ? null : { session, table },
       answered: 0,
@@ -259,7 +259,7 @@ export class ClientSubmitter {
     for (const { sequence, id, bytes } of calls) {
       try {
         client.check(decodeUntrustedValue(bytes, 'the command'));
-        if (id !== '') this.deps.checkId(id);
+        if (id !== '') this.submitter.checkId(id);
       } catch (error) {
         const { code, message } = refusalOf(error);
         const command = id === '' ? null : { id, bytes: new Uint8Array(bytes) };
@@ -270,7 +270,7 @@ export class ClientSubmitter {
   }
 
   private propose(entry: Entry, onError: Respond, onApplied: (hasTakenEffect: boolean) => void): void {
-    const { log, writer } = this.deps;
+    const { log, writer } = this;
     const commands = 'commands' in entry ? entry.commands : [];
     writer.begin(
       commands.reduce((sum, each) => sum + CALL_HEADER_BYTES + bytesOfCall(each), ENTRY_HEADER_BYTES),
@@ -285,11 +285,11 @@ export class ClientSubmitter {
 
   /** Sends what can be said of the batch by now. */
   private answer(batch: Batch): void {
-    const { refusal } = this.deps.log.trust;
+    const { refusal } = this.log.trust;
     if (refusal !== null) return this.fail(batch, refusal.message, refusal.code);
     const session = this.sessionOf(batch);
     if (session === null) {
-      if (this.deps.state.metadata.clients.hasEnded(batch.request)) this.end(batch, sessionEnded('unknown'));
+      if (this.state.metadata.clients.hasEnded(batch.request)) this.end(batch, sessionEnded('unknown'));
     } else if (session.last >= batch.through) this.sendOutcomes(batch, session);
     else if (session.hasEnded)
       this.end(batch, sessionEnded(session.last < (batch.sequences[0] ?? 0) ? 'not-done' : 'unknown'));
@@ -299,7 +299,7 @@ export class ClientSubmitter {
 
   /** An ended session is still good for an answer, unless a snapshot has replaced the state in which it was found. */
   private sessionOf(batch: Batch): ClientSession | null {
-    const table = this.deps.state.metadata.clients;
+    const table = this.state.metadata.clients;
     if (batch.found?.table !== table) {
       const session = table.get(batch.request);
       session?.attach(batch.client);
@@ -331,12 +331,12 @@ export class ClientSubmitter {
     const result = session.resultOf(sequence);
     if (result === undefined) {
       const { outcome = PASSED_OVER, command } = batch.refusals?.get(sequence) ?? {};
-      return (command && this.deps.state.metadata.ids.outcomeOf(command)) ?? outcome;
+      return (command && this.state.metadata.ids.outcomeOf(command)) ?? outcome;
     }
     if (result.outcome.length > 0) return result.outcome;
     if (batch.inquiry === null) {
       const query: Message = { type: 'result-query', ...batch.request, sequence };
-      batch.inquiry = new PeerInquiry(this.deps.log, at(sequence), () => query, 0);
+      batch.inquiry = new PeerInquiry(this.log, at(sequence), () => query, 0);
       batch.inquiry.tick();
     }
     return batch.inquiry.isExhausted ? LOST : null;

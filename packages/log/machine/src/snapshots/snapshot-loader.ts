@@ -32,15 +32,6 @@ export class SnapshotLoader {
     private readonly onLoaded: (metadata: Metadata) => void,
   ) {}
 
-  reload(done: Done<void>): void {
-    const { queue } = this.parts;
-    this.writer.cancel();
-    queue.complete(
-      queue.run(() => this.load()),
-      done,
-    );
-  }
-
   /**
    * Continues from the latest snapshot, or from the beginning if there is none or it is damaged. The machine is restored
    * if it is behind the snapshot's `required`, or with 'always' in any case.

@@ -17,10 +17,8 @@ import { type ClusterMs, messageOf } from '@kvd/protocol';
 import type { Machine } from '../machine.js';
 import type { MachineOptions, MachinePorts } from '../ports.js';
 import { ApplyJournal } from '../outcomes/apply-journal.js';
-import type { ClientSessions } from '../deduplication/client-sessions.js';
 import { CommandIndex } from '../command-index/command-index.js';
 import { RecentEvents } from '../events/published-events.js';
-import type { IdTable } from '../deduplication/id-table.js';
 import { from } from '../outcomes/index-set.js';
 import { InitialSnapshot } from '../snapshots/initial-snapshot.js';
 import { type EncodedTimer, MachineDriver, MachineError } from '../driver/machine-driver.js';
@@ -60,9 +58,8 @@ export class MachineState implements StateMachine, StateParts {
   readonly sessionIdleMs: number;
   private hasHashFailed = false;
   private applier: SlotApplier;
-  /** The tables that reloads have replaced, until the metadata has caught up with the machine. */
-  private readonly earlierIds: IdTable[] = [];
-  private readonly earlierClients: ClientSessions[] = [];
+  /** What reloads have replaced, until the metadata has caught up with the machine. */
+  private readonly earlier: Metadata[] = [];
   private unfinishedSlot: Generator<void, readonly boolean[]> | null = null;
   /** The ledger has been given the outcomes that the index has of the commands before this one. */
   private expectedTo = 0;
@@ -74,7 +71,7 @@ export class MachineState implements StateMachine, StateParts {
 
   constructor(
     machine: Machine,
-    private readonly options: MachineOptions,
+    readonly options: MachineOptions,
     readonly ports: MachinePorts,
     private readonly sent: Pick<SlotApplierDependencies, 'listenerOf' | 'holdingOutcomes'>,
     private readonly slots: () => Pick<LogSlots, 'durableChosenThrough'>,
@@ -393,15 +390,14 @@ export class MachineState implements StateMachine, StateParts {
     this.unfinishedSlot = null;
     if (this.metadata.head.slot === this.agreedHash.last.slot) this.checkAgreedHash();
     this.schedule.onApplied(value);
-    if (this.earlierIds.length === 0 || this.index < this.driver.index) return;
+    if (this.earlier.length === 0 || this.index < this.driver.index) return;
     if (this.appliedThrough < this.ports.log.recovered.chosenThrough) return;
-    this.earlierIds.length = 0;
-    this.earlierClients.length = 0;
+    this.earlier.length = 0;
     this.journal.forgetRecovered();
   }
 
   private createApplier(): SlotApplier {
-    const { metadata, driver, commands, outcomes, sessionIdleMs, journal, earlierIds } = this;
+    const { metadata, driver, commands, outcomes, sessionIdleMs, journal, earlier } = this;
     return new SlotApplier({
       metadata,
       driver,
@@ -409,8 +405,7 @@ export class MachineState implements StateMachine, StateParts {
       outcomes,
       sessionIdleMs,
       journal,
-      earlierIds,
-      earlierClients: this.earlierClients,
+      earlier,
       listenerOf: (group) => this.sent.listenerOf(group),
       holdingOutcomes: (transaction) => this.sent.holdingOutcomes(transaction),
       onVersion: (version) => this.initial.capture(version),
@@ -444,12 +439,13 @@ export class MachineState implements StateMachine, StateParts {
   }
 
   reload(done: Done<void>): void {
-    this.loader.reload(done);
+    this.writer.cancel();
+    const loading = this.queue.run(() => this.loader.load());
+    this.queue.complete(loading, done);
   }
 
   private onLoaded(metadata: Metadata): void {
-    this.earlierIds.push(this.metadata.ids);
-    this.earlierClients.push(this.metadata.clients);
+    this.earlier.push(this.metadata);
     this.metadata = metadata;
     this.unfinishedSlot = null;
     this.expectedTo = 0;

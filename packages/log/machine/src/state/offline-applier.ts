@@ -26,7 +26,7 @@ export function createOfflineApplier(
     outcomes: { record: () => undefined, recordMissing: () => undefined, flush: () => false },
     sessionIdleMs: SESSION_IDLE_MS,
     journal: { appendIdOutcomes: () => undefined, recovered: new JournalContents() },
-    earlierIds: [],
+    earlier: [],
     listenerOf: () => null,
     holdingOutcomes: (transaction) => transaction(),
     shouldYield: () => false,

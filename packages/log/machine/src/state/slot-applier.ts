@@ -15,9 +15,8 @@ import {
   type Group,
 } from '../wire.js';
 import type { ApplyJournal, IdOutcome } from '../outcomes/apply-journal.js';
-import type { ClientSessions } from '../deduplication/client-sessions.js';
 import type { CommandIndex } from '../command-index/command-index.js';
-import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from '../deduplication/id-table.js';
+import { fingerprintOf, type IdRecord, isSameCommand } from '../deduplication/id-table.js';
 import type { MachineDriver } from '../driver/machine-driver.js';
 import type { EventsEntry } from '../events/published-events.js';
 import type { Metadata } from '../metadata/metadata.js';
@@ -43,8 +42,7 @@ export interface SlotApplierDependencies {
   readonly sessionIdleMs: number;
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
   readonly journal: Pick<ApplyJournal, 'appendIdOutcomes' | 'recovered'>;
-  readonly earlierIds: IdTable[];
-  readonly earlierClients?: readonly ClientSessions[];
+  readonly earlier: readonly Pick<Metadata, 'clients' | 'ids'>[];
   /** Returns null unless this process waits for the group. */
   readonly listenerOf: (group: Group) => OutcomeListener | null;
   /** Called after each command of a replica or a client, also if the machine did not get it. */
@@ -187,17 +185,13 @@ export class SlotApplier {
 
   /** As for a command with an id, the journal keeps the outcome if a start would not apply the command again. */
   private encodeForClient(group: ClientGroup, position: number, outcome: Outcome): Uint8Array {
-    const {
-      driver,
-      journal,
-      earlierClients = [],
-      metadata: { head },
-    } = this.deps;
+    const { driver, journal, metadata } = this.deps;
+    const { head } = metadata;
     const hasId = group.commands[position]?.id !== '';
     const encoded = encodeOutcome(outcome, clusterVersionOf(head.configurations[0]?.configuration));
     if (outcome.type === 'missing' && !hasId) {
       const sequence = group.sequences[position] as number;
-      const earlier = earlierClients.map((clients) => clients.get(group)?.resultOf(sequence)?.outcome);
+      const earlier = this.deps.earlier.map(({ clients }) => clients.get(group)?.resultOf(sequence)?.outcome);
       return (
         earlier.find((bytes) => bytes?.length) ?? journal.recovered.idOutcomes.get(head.index) ?? encoded
       );
@@ -335,10 +329,7 @@ export class SlotApplier {
   }
 
   private executeOnce(command: EncodedCommand): Outcome {
-    const {
-      driver,
-      metadata: { head, ids },
-    } = this.deps;
+    const { head, ids } = this.deps.metadata;
     const earlier = ids.get(command.id);
     if (earlier !== null) {
       this.skipped.push(this.position);
@@ -354,7 +345,7 @@ export class SlotApplier {
       fingerprint: fingerprintOf(command.bytes, clusterVersion),
       outcome,
     });
-    if (isNew && driver.hasOwnStorage) {
+    if (isNew && this.deps.driver.hasOwnStorage) {
       this.idOutcomes.push({ index: head.index, outcome });
       if (!this.isInTransaction) this.journalIdOutcomes();
     }
@@ -364,12 +355,9 @@ export class SlotApplier {
   }
 
   private recoverOutcome(id: string): Uint8Array {
-    const {
-      journal,
-      earlierIds,
-      metadata: { head },
-    } = this.deps;
-    const record = earlierIds.map((ids) => ids.get(id)).find((each) => each?.index === head.index);
+    const { journal, earlier, metadata } = this.deps;
+    const { head } = metadata;
+    const record = earlier.map(({ ids }) => ids.get(id)).find((each) => each?.index === head.index);
     return record?.outcome ?? journal.recovered.idOutcomes.get(head.index) ?? encodeOutcome(MISSING);
   }
 
