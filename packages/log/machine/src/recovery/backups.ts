@@ -9,7 +9,7 @@
  */
 import { Readable } from 'node:stream';
 import type { LogHandle, SnapshotReader } from '@kvd/log-core';
-import { KvdError, messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { type KvdError, messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise } from '@kvd/storage';
 import type { BackupOptions } from '../api.js';
 import { Call, checkCallOptions, checkFlag, DEFAULT_TIMEOUT_MS } from '../calls/call.js';
