@@ -134,7 +134,7 @@ groups:
           summary: "The disk of replica {{ $labels.replica }} of {{ $labels.job }} has {{ $value | humanize1024 }}B left."
           description: "Less than 10% of a replica's disk is free."
           remedy: "Add space, or shorten the history retention."
-          manual: "docs/guide/DEPLOY.md#history-retention"
+          manual: "docs/guide/WATCHES.md#how-long-versions-are-kept"
       - alert: KvdDiskFull
         expr: kvd_disk_reserve_used == 1
         labels: { severity: critical }

@@ -1,6 +1,7 @@
 # Archives the cluster in kubernetes.yaml to a separate volume, for point-in-time recovery. It keeps 30 days.
 #
-#   kvctl token create archive --role kvd-backup > archive.token
+#   kubectl exec kvd-0 -- env KVCTL_TOKEN="$(cat admin.token)" \
+#     kvctl -e kvd:15000 --tls-ca /tls/ca.pem token create archive --role kvd-backup > archive.token
 #   kubectl create secret generic kvd-archive --from-file=archive.token --from-file=ca/ca.pem
 #   kubectl apply -f kubernetes-archive.yaml
 apiVersion: v1

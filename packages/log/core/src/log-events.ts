@@ -76,7 +76,7 @@ export type LogEvent =
   | 'disk-waits'
   /**
    * With `--insecure`, the replica listens beyond loopback without full protection by TLS and authentication. See
-   * docs/guide/DEPLOY.md, "Network exposure".
+   * docs/guide/SECURITY.md, "Protected mode".
    * @levels warn
    * @fields host, port, reason
    */
@@ -578,7 +578,7 @@ export type LogEvent =
   | 'timer-not-cleared'
   /**
    * Peers and clients will reject this replica's certificate, for example because it has expired or does not name the
-   * replica's host. Issue a new one. See docs/guide/TOOLS.md, "Certificates".
+   * replica's host. Issue a new one. See docs/guide/SECURITY.md, "TLS".
    * @levels warn
    * @fields reason
    */

@@ -63,7 +63,7 @@ const DEFAULT_RETENTION = { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAU
 
 export const HISTORY_COMMANDS: CommandRows = {
   'log [key]': command({
-    summary: 'show the history of keys; also log submit|query|entries',
+    summary: 'show the history of keys; also log submit|query|entries|events',
     globalOptions: KEY_READ_OPTIONS,
     options: {
       key: optionalText('show the history of this key [all keys]'),
@@ -74,7 +74,7 @@ export const HISTORY_COMMANDS: CommandRows = {
       last: number('print only this many revisions, the newest ones [all]', 1, LAST_MAX),
     },
     epilogue:
-      'The oldest revision comes first.\n\nThe subcommands submit, query and entries call a kvd/log cluster. For a key with one of these names, write kvctl log -- KEY.',
+      'The oldest revision comes first.\n\nThe subcommands submit, query, entries and events call a kvd/log cluster. For a key with one of these names, write kvctl log -- KEY.',
     run: async (context, { key, prefix, fromRevision, since, limit, last }) => {
       if (key !== undefined && prefix !== undefined) throw usage('log takes KEY or --prefix P, not both');
       if (limit !== undefined && last !== undefined) throw usage('--limit and --last are mutually exclusive');

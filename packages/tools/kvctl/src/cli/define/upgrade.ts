@@ -43,8 +43,8 @@ export const UPGRADE_COMMANDS: CommandRows = {
       'Returns when the new version is in force. Afterward, the members cannot return to the previous ' +
         'release. If a member is down or runs an older release, the command names it, changes nothing, and ' +
         'exits with 4. It is safe to run this command again.',
-      'A held cluster stays at the version that it has, however old that is. A restored or recovered ' +
-        'cluster starts at the version of its data, and --hold-upgrade keeps it there. A new cluster always ' +
+      'A held cluster stays at the version that it has, unless that is below 13. A restored or recovered ' +
+        'cluster starts at the version of its data, and the same holds for it. A new cluster always ' +
         'starts at the highest version that its members support. A replica that joins or replaces a failed ' +
         "disk adopts the cluster's version and format, so it can be rolled back like the others.",
     ].join('\n\n'),
