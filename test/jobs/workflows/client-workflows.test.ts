@@ -327,7 +327,7 @@ t.test('misuse fails the job in its first attempt, even if the handler catches t
     array: [(job) => job.transact('t', [op.put('a', '')] as never), /a name and operations/],
     sameKey: [(job) => job.transact('t', op.put('a', ''), op.put('a', '')), /was refused/],
     insideStep: [(job) => job.step('s', () => job.sleep('nap', 0)), /inside job.step/],
-    background: [(job) => job.waitFor('go', { background: true } as never), /make the listener a branch/],
+    background: [(job) => job.waitFor('go', { background: true } as never), /no option 'background'/],
   };
   const queue = serve(
     t,

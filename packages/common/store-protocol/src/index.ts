@@ -30,6 +30,7 @@ export * from './queue/queue-changes.js';
 export * from './queue/queue-reference.js';
 export * from './queue/trace-context.js';
 export * from './queue/pending-retry.js';
+export { type JobName, linkKey, linkValue, reopenedWaitValue } from './queue/relatives.js';
 export * from './queue/reopen.js';
 export * from './queue/queue-counts.js';
 export * from './queue/repair.js';

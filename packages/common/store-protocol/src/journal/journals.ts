@@ -60,7 +60,7 @@ export function journalPrefix(name: string): string {
 }
 
 /** Zero-pads a number so that text order is numeric order. Used in the keys of journals and of queues. */
-export function sortableDigits(index: number): string {
+export function sortableDigits(index: number | bigint): string {
   return String(index).padStart(NUMBER_DIGITS, '0');
 }
 

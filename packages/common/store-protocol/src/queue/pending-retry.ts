@@ -37,7 +37,7 @@ export function dueRetryOf(
 }
 
 /** A request without either flag was lifted when the job's parent called it again. */
-function requestInForce(history: StoredHistory): StoredWait | undefined {
+export function requestInForce(history: StoredHistory): StoredWait | undefined {
   const request = cancelRequestIn(history);
   return request?.final || request?.direct ? request : undefined;
 }

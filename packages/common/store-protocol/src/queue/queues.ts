@@ -3,8 +3,8 @@
  * `kvd/queue/NAME/`. `job/ID` holds a job's data and options. While the job waits, a key under `ready/` or `later/`
  * holds its id, and those keys sort in the order in which jobs start.
  */
-import { checkName, sortableDigits } from '../journal/journals.js';
-import { isInRangeOf, JOB_PRIORITY_MAX, type NamedOptions } from './job-options.js';
+import { checkName } from '../journal/journals.js';
+import { isInRangeOf, type NamedOptions } from './job-options.js';
 import type { TraceContext } from './trace-context.js';
 
 /** The JSON value of the key `job/ID`. */
@@ -112,26 +112,6 @@ export const DEFAULT_QUEUE_CONCURRENCY: QueueConcurrency = { total: null, perGro
 export function queuePrefix(name: string): string {
   checkName('queue', name);
   return `kvd/queue/${name}/`;
-}
-
-/**
- * The sort key of a job in its queue: a higher priority comes first, then the lower sequence `number`. In ASCII, `+`
- * sorts before the digits and `:` after them. Priority 5 gives `+999994-NUMBER`, priority 0 just `NUMBER`, and priority
- * -5 `:000005-NUMBER`.
- */
-export function jobOrder(number: number, priority = 0): string {
-  const digits = sortableDigits(number);
-  if (priority === 0) return digits;
-  const rank = String(priority > 0 ? JOB_PRIORITY_MAX - priority : -priority).padStart(6, '0');
-  return `${priority > 0 ? '+' : ':'}${rank}-${digits}`;
-}
-
-/**
- * The key that holds a job's position in the queue, relative to the queue's prefix. `order` comes from jobOrder().
- * `dueMs` is the earliest start in ms since 1970, or 0 if the job may start immediately.
- */
-export function jobPositionKey(order: string, dueMs: number): string {
-  return dueMs === 0 ? `ready/${order}` : `later/${sortableDigits(dueMs)}-${order}`;
 }
 
 /** Escapes the slashes in a job's id, so that no job's prefix contains the keys of another job. */

@@ -1,5 +1,5 @@
 /** Words the refusals of a retry, and finds the commands that the operator can type instead (rule R3). No I/O. */
-import { KvdError } from '@kvd/protocol';
+import type { KvdError } from '@kvd/protocol';
 import { successesIn, undoneIn, unrepeatableCallsIn, withOuterSteps } from './effects.js';
 import {
   isStepResult,
@@ -10,7 +10,7 @@ import {
 } from './event-history.js';
 import type { Statements } from './key-renewal.js';
 import type { JobName } from './relatives.js';
-import { cancelRequestIn, isRequestUnanswered, pendingRetryOf } from './reopen.js';
+import { cancelRequestIn, isRequestUnanswered, pendingRetryOf, refusal } from './reopen.js';
 import { callEventOf, callIdOf, callsNamedBy } from './step-records.js';
 import { CANCEL_REQUEST } from './waits.js';
 
@@ -248,8 +248,4 @@ export function refusalFor(retried: JobName, { job, problem, remedy, choices }: 
       ? `job '${job.id}' ${problem}. Nothing was done. To run it again, retry it ${remedy}`
       : `job '${retried.id}' cannot go on, because job '${job.id}' of queue '${job.queue}' ${problem}. Nothing was done. First retry that job ${remedy}`;
   return refusal(`${text}:${choices.map((choice) => `\n  ${commandFor(job, choice)}`).join('')}`);
-}
-
-export function refusal(message: string): KvdError {
-  return new KvdError('KVD_BAD_REQUEST', message);
 }

@@ -36,8 +36,14 @@ const ANCESTORS_MAX = 256;
 const CONCURRENT_READS = 32;
 
 /** The value of a child's key `parent/ID`. It has an outcome once the parent's wait has ended. */
-export function linkValue({ queue, id }: JobName, name: string, outcome?: 'failed'): string {
+export function linkValue({ queue, id }: JobName, name: string, outcome?: 'done' | 'failed'): string {
   return JSON.stringify({ queue, id, name, outcome });
+}
+
+/** The wait of a call that a retry has reopened. It keeps only what leads to the child. */
+export function reopenedWaitValue({ queue, id }: JobName, endMs: number, keepsChild: boolean): string {
+  const flags = { reopened: true, keepsChild: keepsChild || undefined };
+  return JSON.stringify({ endMs, outcome: 'failed', ...flags, sinceMs: endMs, child: { queue, id } });
 }
 
 export function linkKey({ queue, id }: JobName): string {

@@ -13,6 +13,7 @@ import {
   typeOfWait,
 } from './event-history.js';
 import { QueueKeys } from './queue-changes.js';
+import type { JobName } from './relatives.js';
 import {
   APPLIED_RETRY,
   baseNameOf,
@@ -21,6 +22,7 @@ import {
   PATCH_STEP_PREFIX,
   repetitionsIn,
   repetitionsRecord,
+  type ReopenedCalls,
   RETRY_STEP,
   type RetryEvent,
   type StepRecord,
@@ -32,9 +34,7 @@ import { CANCEL_REQUEST } from './waits.js';
 const OPERATIONS_MAX = 500;
 
 /** The job whose history is changed: a running one under its claim, or a failed one with the claim 0. */
-export interface ReopenedJob {
-  readonly queue: string;
-  readonly id: string;
+export interface ReopenedJob extends JobName {
   readonly claim: number;
 }
 
@@ -42,6 +42,11 @@ export interface ReopenedJob {
 export function pendingRetryOf({ steps }: StoredHistory): RetryEvent | undefined {
   const event = steps.at(-1)?.event;
   return event?.type === 'retry' && !event.isApplied ? event : undefined;
+}
+
+/** What a retry without options reopens. */
+export function retryOf(history: StoredHistory): RetryEvent {
+  return pendingRetryOf(history) ?? retryEventFor(trailingFailuresOf(history));
 }
 
 export function cancelRequestIn({ waits }: StoredHistory): StoredWait | undefined {
@@ -68,7 +73,7 @@ export function historyBehind(history: StoredHistory, retry: RetryEvent): Stored
 }
 
 function reopenedBy(
-  retry: RetryEvent,
+  retry: ReopenedCalls,
 ): (entry: { readonly step?: StoredStep | undefined; readonly wait?: StoredWait | undefined }) => boolean {
   const [stepNames, waitNames] = [new Set(retry.steps), new Set(retry.waits)];
   return ({ step, wait }) =>
@@ -109,7 +114,7 @@ export function applyRetry(
 }
 
 /** The outcomes that this record of a retry reopens. */
-export function reopenedIn(history: StoredHistory, retry: RetryEvent): StoredHistory {
+export function reopenedIn(history: StoredHistory, retry: ReopenedCalls): StoredHistory {
   const isReopened = reopenedBy(retry);
   return {
     steps: history.steps.filter((step) => isReopened({ step })),
@@ -165,11 +170,9 @@ export function forcedRetryOf(history: StoredHistory): RetryEvent | undefined {
 /** The event that has the next worker reopen these failures. */
 export function retryEventFor({ steps, waits }: StoredHistory): RetryEvent {
   return {
-    type: 'retry',
+    ...APPLIED_RETRY,
     steps: steps.map((step) => callEventOf(step)?.call ?? step.name),
     waits: waits.map(({ name }) => name),
-    reactions: [],
-    needsFrom: false,
     isApplied: false,
   };
 }
@@ -203,30 +206,18 @@ export function outcomesFrom(
   isParent: boolean,
 ): StoredHistory {
   const first = listEvents(history).find(({ name }) => name === from)?.entry;
-  if (first === undefined)
-    throw new KvdError('KVD_BAD_REQUEST', `the history of job '${job.id}' has no outcome named '${from}'`);
+  if (first === undefined) throw refusal(`the history of job '${job.id}' has no outcome named '${from}'`);
   if (first.step?.key === null)
-    throw new KvdError(
-      'KVD_BAD_REQUEST',
-      `step '${from}' was stored by release 0.4.0, and cannot be reopened`,
-    );
+    throw refusal(`step '${from}' was stored by release 0.4.0, and cannot be reopened`);
   const unfinished = history.waits.find(({ child, outcome }) => child && outcome === undefined)?.child;
   // A child whose wait is forgotten is deleted (rule J5).
   if (isParent && unfinished !== undefined)
-    throw new KvdError(
-      'KVD_BAD_REQUEST',
+    throw refusal(
       `child job '${unfinished.id}' of queue '${unfinished.queue}' has not ended, and 'from' would delete it without its compensation. ` +
         `Nothing was done. Retry job '${job.id}' when its children have ended. To end one, ask it to cancel, or delete it if it has nothing to undo`,
     );
-  const entries = orderedEntries(history);
-  const kept = new Set(
-    entries
-      .slice(
-        0,
-        entries.findIndex(({ step, wait }) => (step ?? wait) === (first.step ?? first.wait)),
-      )
-      .map(({ step, wait }) => step ?? wait),
-  );
+  const outcomes = orderedEntries(history).map(({ step, wait }) => step ?? wait);
+  const kept = new Set(outcomes.slice(0, outcomes.indexOf(first.step ?? first.wait)));
   // The attempts of a step and the steps nested in it precede its outcome, and are forgotten with it.
   const ended = new Set(
     history.steps
@@ -284,6 +275,10 @@ export function forget(
     ),
     ...steps.flatMap(({ key }) => (key === null ? [] : op.delete(key))),
   ];
+}
+
+export function refusal(message: string): KvdError {
+  return new KvdError('KVD_BAD_REQUEST', message);
 }
 
 export function inTransactions(operations: readonly TxnOperation[]): TxnOperation[][] {

@@ -28,7 +28,7 @@ import {
   typeOfWait,
 } from './event-history.js';
 import { type KeyRenewal, keyRenewalOf, type Statements } from './key-renewal.js';
-import { compensationsOf, mayHaveToCompensate } from './pending-retry.js';
+import { compensationsOf, mayHaveToCompensate, requestInForce } from './pending-retry.js';
 import { QueueKeys } from './queue-changes.js';
 import {
   childIsGone,
@@ -37,11 +37,10 @@ import {
   needsStatements,
   type Obstacle,
   possibleCompensationsOf,
-  refusal,
   refusalFor,
   Timeline,
 } from './refusals.js';
-import { type Child, type JobName, Relatives } from './relatives.js';
+import { type Child, type JobName, Relatives, reopenedWaitValue } from './relatives.js';
 import {
   appendSteps,
   cancelRequestIn,
@@ -51,11 +50,11 @@ import {
   isRequestUnanswered,
   outcomesFrom,
   pendingRetryOf,
+  refusal,
   reopenedIn,
   type ReopenedJob,
-  retryEventFor,
+  retryOf,
   storeRetry,
-  trailingFailuresOf,
 } from './reopen.js';
 import { callEventOf, callIdOf, type ReopenedCalls, type RetryEvent } from './step-records.js';
 import { CANCEL_REQUEST, waitKey } from './waits.js';
@@ -148,8 +147,8 @@ async function isSkippedChild({ read, keys }: RetryAccess, job: JobName, failure
   if (fields.has('canceled')) return true;
   if (!(await hasCancelRequest(read, keys, job.id))) return true;
   const history = await readHistory(read, keys, job.id);
-  const request = cancelRequestIn(history);
-  if (!request?.final && !request?.direct) return true;
+  const request = requestInForce(history);
+  if (request === undefined) return true;
   const { steps, waits } = compensationsOf(history, retryOf(history), request);
   return steps.length + waits.length === 0 && pendingRetryOf(history)?.isIncomplete !== true;
 }
@@ -229,17 +228,7 @@ async function goBack(failed: FailedJob, mode: RetryFrom): Promise<TxnOperation[
   const unfollowed = unfollowedIn(history).intersection(effects.failed).difference(effects.undone);
   const standing = [...mode.standing, ...unfollowed.difference(new Set(mode.undone))];
   const renewal = keyRenewalOf(history, forgotten, { ...effects, failed: inDoubt }, { ...mode, standing });
-  const { kept, deletions } = checkStatements(failed, mode, effects, renewal);
-  const staysCanceled = cancelRequestIn(history) !== undefined && !revokes;
-  const obstacle = staysCanceled
-    ? undefined
-    : await obstacleInChildren(
-        relatives,
-        job,
-        history,
-        kept.map(({ wait }) => wait),
-      );
-  if (obstacle !== undefined) throw refusalFor(job, obstacle);
+  const { kept, deletions } = await checkStatements(failed, mode, effects, renewal);
 
   const isForgotten = new Set(forgotten.steps);
   const [record] =
@@ -270,17 +259,10 @@ function unfollowedIn(history: StoredHistory): Set<string> {
 
 /** Nothing has reacted to the request, so the steps that have succeeded despite it keep their outcomes. The next worker reopens the rest. */
 async function revokeOnly(failed: FailedJob, mode: RetryFrom, effects: Effects): Promise<TxnOperation[]> {
-  const { job, history, relatives } = failed;
+  const { job, history } = failed;
   const inDoubt = { ...effects, failed: new Set(callsInDoubt(effects)) };
   const renewal = keyRenewalOf(history, reopenedIn(history, retryOf(history)), inDoubt, mode);
-  const { kept, deletions } = checkStatements(failed, mode, effects, renewal);
-  const obstacle = await obstacleInChildren(
-    relatives,
-    job,
-    history,
-    kept.map(({ wait }) => wait),
-  );
-  if (obstacle !== undefined) throw refusalFor(job, obstacle);
+  const { deletions } = await checkStatements(failed, mode, effects, renewal);
   const records = [renewal.record, ...history.steps.slice(-1)];
   return [
     ...(renewal.renewed.size === 0
@@ -321,12 +303,12 @@ function checkStart(job: JobName, history: StoredHistory, mode: RetryFrom, revok
 }
 
 /** Rule J21. Returns the failed children that the job continues with, and the deletions of those that it replaces. */
-function checkStatements(
-  { job, history }: FailedJob,
+async function checkStatements(
+  { job, history, relatives }: FailedJob,
   mode: RetryFrom,
   { children }: Effects,
   { repeated, renewed, unanswered }: KeyRenewal,
-): { readonly kept: readonly Child[]; readonly deletions: readonly TxnOperation[] } {
+): Promise<{ readonly kept: readonly Child[]; readonly deletions: readonly TxnOperation[] }> {
   const unknown = [...mode.undone, ...mode.standing].find((name) => !repeated.has(name));
   if (unknown !== undefined)
     throw refusal(
@@ -352,38 +334,25 @@ function checkStatements(
     throw refusal(
       `to replace the child of '${stranger.wait.name}', first drop job '${stranger.id}' of queue '${stranger.queue}'. Nothing was done`,
     );
+  const kept = existing.filter((child) => !replaced.includes(child));
+  const staysCanceled = cancelRequestIn(history) !== undefined && !mode.revokes;
+  const resumed = staysCanceled ? [] : kept.map(({ wait }) => wait);
+  const obstacle = await obstacleInChildren(relatives, job, history, resumed);
+  if (obstacle !== undefined) throw refusalFor(job, obstacle);
   return {
-    kept: existing.filter((child) => !replaced.includes(child)),
+    kept,
     deletions: replaced.map(({ queue, id }) => op.delete(new QueueKeys(queue).keyOf('job', id))),
   };
 }
 
 /** Rule J17: reopens the call so that it continues with this child, whatever its data. */
-function keepChild({ keys }: RetryAccess, job: JobName, { queue, id, wait }: Child): TxnOperation {
-  const { endMs = 0 } = wait;
-  const record = {
-    endMs,
-    outcome: 'failed',
-    reopened: true,
-    keepsChild: true,
-    sinceMs: endMs,
-    child: { queue, id },
-  };
-  return op.put(keys.prefix + waitKey(job.id, wait.name), JSON.stringify(record));
+function keepChild({ keys }: RetryAccess, job: JobName, child: Child): TxnOperation {
+  const { name, endMs = 0 } = child.wait;
+  return op.put(keys.prefix + waitKey(job.id, name), reopenedWaitValue(child, endMs, true));
 }
 
 function noRoom({ id }: JobName): never {
   throw refusal(`job '${id}' has no room for another step. Nothing was done. Retry it from an earlier step`);
-}
-
-/** What a retry without options reopens. */
-function retryOf(history: StoredHistory): RetryEvent {
-  return pendingRetryOf(history) ?? retryEventFor(trailingFailuresOf(history));
-}
-
-function waitsAmong(history: StoredHistory, calls: ReopenedCalls): StoredWait[] {
-  const names = new Set(calls.waits);
-  return history.waits.filter(({ name }) => names.has(name));
 }
 
 /** Why these calls cannot be repeated without `from`. */
@@ -393,7 +362,7 @@ async function obstacleAmong(
   history: StoredHistory,
   calls: ReopenedCalls,
 ): Promise<Obstacle | undefined> {
-  const waits = waitsAmong(history, calls);
+  const { waits } = reopenedIn(history, calls);
   // Workers up to 0.11.0 record no unstarted children, but say if somebody else has deleted one. The wait for an erased child does not name it.
   const { hasUndoes, hasCanceledChild } = pendingRetryOf(history) ?? {};
   const deleted = waits.find(

@@ -18,6 +18,7 @@ import {
   joinJsonMembers,
   jsonDepth,
   jsonMembers,
+  parseRecordJson,
 } from '../json/json-scan.js';
 import { JOB_DELAY_MS_MAX } from '../limits.js';
 
@@ -197,11 +198,7 @@ export function hasScheduleEnded(stored: string): boolean {
 }
 
 function storedField(stored: string | undefined, name: string): unknown {
-  try {
-    return (JSON.parse(stored ?? '{}') as Readonly<Record<string, unknown>>)[name];
-  } catch {
-    return undefined;
-  }
+  return (parseRecordJson(stored ?? '') as Readonly<Record<string, unknown>> | null | undefined)?.[name];
 }
 
 /** The id of the job that a schedule adds for a time. */

@@ -313,7 +313,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
   /** Rule J12. Any other handler receives the cancellation from its calls, and may need `job.signal` for its compensation. */
   private interruptIfCanceled(): void {
     const { isCancelFinal, notes, reference } = this.dispatch;
-    if (!isCancelFinal || this.options.isWorkflow || notes.hasHistory || this.current?.calls.length) return;
+    if (!isCancelFinal || this.options.isWorkflow || notes.hasHistory || this.current?.calls.calls.length)
+      return;
     this.cancellation ??= cancelRequestError(reference.id);
     this.controller?.abort(this.cancellation);
   }

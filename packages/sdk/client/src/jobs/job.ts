@@ -292,8 +292,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
         "race takes an object of functions: job.race({ paid: (job) => job.waitFor('pay'), late: (job) => job.sleep('due', ms) })",
       );
     this.#checkParameters('race', Object.values(branches));
-    const tasks = new Map(Object.entries(branches).map(([key, branch]) => [key, this.#inScope(branch)]));
-    return this.#fork('race', (flow) => flow.race(this.#scope, tasks));
+    const tasks = Object.entries(branches).map(([key, branch]) => [key, this.#inScope(branch)] as const);
+    return this.#fork('race', (flow) => flow.runBranches(this.#scope, 'race', tasks));
   }
 
   /**
@@ -321,7 +321,9 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       );
     this.#checkParameters('all', branches);
     const tasks = branches.map((branch) => this.#inScope(branch));
-    return this.#fork('all', (flow) => flow.all(this.#scope, tasks, concurrency));
+    return this.#fork('all', (flow) =>
+      flow.runBranches(this.#scope, 'all', [...tasks.entries()], concurrency),
+    );
   }
 
   /**

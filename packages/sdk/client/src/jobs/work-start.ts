@@ -11,13 +11,11 @@ import {
   hasLostWorker,
   dueRetryOf,
   NO_CALLS,
-  pendingRetryOf,
   readHistory,
-  retryEventFor,
   type RetryEvent,
+  retryOf,
   type StoredHistory,
   storeRetry,
-  trailingFailuresOf,
   waitKey,
 } from '@kvd/store-protocol';
 import type { Dispatch } from './dispatch.js';
@@ -69,7 +67,7 @@ export async function checkStart({ context, reference, assigned }: Dispatch): Pr
 
 /** Says that the job has nothing to compensate, and how it goes on if the request is removed. */
 function canceledRetryOf(history: StoredHistory): RetryEvent {
-  const retry = pendingRetryOf(history) ?? retryEventFor(trailingFailuresOf(history));
+  const retry = retryOf(history);
   const waits = retry.needsFrom ? retry.waits : [...new Set([...retry.waits, CANCEL_REQUEST])];
   return { ...retry, waits, compensations: NO_CALLS, isCanceled: true };
 }

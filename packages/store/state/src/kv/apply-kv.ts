@@ -143,11 +143,8 @@ export class KvCommands {
     }
     const note = clientNote(model, command.origin, commandContext, session);
     const revision = this.committer.commit(changes, note, { replaced, endedAttempts });
-    for (const { queue, to, isPostponed, isCanceled } of endedAttempts) {
-      if (isPostponed) model.queues.outcomes.recordPostponement(queue.name, revision);
-      else if (isCanceled) model.queues.outcomes.recordCancellation(queue.name);
-      else model.queues.outcomes.record(queue.name, to, revision);
-    }
+    for (const { queue, outcome } of endedAttempts)
+      model.queues.outcomes.record(queue.name, outcome, revision);
     return { type: 'txn', revision, succeeded, results };
   }
 

@@ -10,6 +10,7 @@
 import {
   type CommandResult,
   type Enqueue,
+  JOB_DATA_BYTES_MAX,
   NO_ORIGIN,
   type SkipReason,
   type TxnOperation,
@@ -26,7 +27,7 @@ import type { DispatchTriggers } from './job-dispatcher.js';
 import { JOB_TOO_LARGE } from './job-operations.js';
 import type { QueueIndex } from './queue-index.js';
 import { toKeyString } from './queue-keys.js';
-import { isTooLarge, type ScheduledRun, scheduledRunOf } from './schedules.js';
+import { type ScheduledRun, scheduledRunOf } from './schedules.js';
 
 /** The reason that the history shows for these revisions. It is replicated, so the text must never change. */
 const QUEUE_TIMERS_REASON = 'time has come for jobs';
@@ -76,16 +77,8 @@ export class QueueTimerCommands {
    * The schedule always advances to its next run time. If its job cannot be added, the reason is stored in its record.
    */
   private runSchedule(run: ScheduledRun, commandContext: CommandContext): void {
-    if (run.job === null) return this.advanceWithoutJob(run, undefined, commandContext);
-    const skipReason = this.advanceWithJob(run, run.job, commandContext);
-    if (skipReason !== null) this.advanceWithoutJob(run, skipReason, commandContext);
-  }
-
-  private advanceWithoutJob(
-    run: ScheduledRun,
-    skipReason: SkipReason | undefined,
-    commandContext: CommandContext,
-  ): void {
+    const skipReason = run.job === null ? undefined : this.advanceWithJob(run, run.job, commandContext);
+    if (skipReason === null) return;
     const txnContext = { ...this.kv.txnContext(commandContext), accountFor: () => run.accounts.schedule };
     const evaluation = this.evaluate([run.advance(skipReason)], txnContext);
     if (!isFailure(evaluation)) this.commit(evaluation.changes, {}, commandContext);
@@ -94,7 +87,8 @@ export class QueueTimerCommands {
   /** Adds the job and advances the schedule in one revision. Returns null on success, otherwise why it did neither. */
   private advanceWithJob(run: ScheduledRun, job: Enqueue, commandContext: CommandContext): SkipReason | null {
     const { auth, clusterMs } = this.model;
-    if (isTooLarge(job)) return 'data-too-large';
+    // This happens only if a client wrote the data key directly.
+    if (job.data.length > JOB_DATA_BYTES_MAX) return 'data-too-large';
     const account = payingAccount(run, auth);
     const advancePut = run.advance();
     const isScheduleKey = (key: Uint8Array): boolean => 'key' in advancePut && key === advancePut.key;

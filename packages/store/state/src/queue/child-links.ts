@@ -9,6 +9,7 @@
  *   replaces the wait.
  * Why: a retry of the parent must continue with the same child, or its effects would be repeated under new idempotency keys.
  */
+import { PARENT_RECORD } from '@kvd/store-protocol';
 import type { QueueIndex } from './queue-index.js';
 import type { QueueKey } from './queue-keys.js';
 import {
@@ -73,7 +74,7 @@ export class ChildLinks {
   /** Rule J16: true if a child that has failed is still linked to this job. */
   hasFailedChild(queue: QueueIndex, id: string): boolean {
     return (
-      queue.waits.isStructuredParent(id) &&
+      queue.waits.hasCallRecord(id, PARENT_RECORD) &&
       queue.waits.endedOf(id).some((wait) => this.endedLinkOf(queue, wait)?.outcome === 'failed')
     );
   }

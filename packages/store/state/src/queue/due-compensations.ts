@@ -5,17 +5,12 @@
  *   the job has begun, was asked to cancel, and has neither completed nor ended with a clean cancellation.
  * Why in apply: a client may not be allowed to read the job, and a request to cancel can arrive after its check.
  */
-import { compensationDueMessage } from '@kvd/store-protocol';
+import { COMPENSATION_RECORD, compensationDueMessage, type JobName } from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { QueueIndex } from './queue-index.js';
 import { toKeyString } from './queue-keys.js';
 import type { QueueTable } from './queue-table.js';
 import type { JobRef } from './wait-records.js';
-
-interface JobName {
-  readonly queue: string;
-  readonly id: string;
-}
 
 /** Covers the job, these `descendants`, and the unfinished children that are deleted with any of them (rule J5). */
 export function refusalOfDeletion(
@@ -41,7 +36,7 @@ export function refusalOfDeletion(
 function hasCompensationDue(queue: QueueIndex, id: string): boolean {
   const job = queue.findJob(id);
   if (job === undefined || job.state === 'done' || (job.state === 'failed' && job.isCanceled)) return false;
-  if (queue.waits.isCompensating(id)) return true;
+  if (queue.waits.hasCallRecord(id, COMPENSATION_RECORD)) return true;
   if (queue.cancelRequestOf(id) === undefined) return false;
   // A workflow has no history while it is in its first step, or has been cut off in that.
   const { tries, crashes } = queue.extras.get(id);

@@ -25,11 +25,10 @@ export function freePosition(
   queue: QueueIndex,
   old: QueuePosition,
   numbers: SequenceAllocator,
+  isFree = (position: QueuePosition): boolean => queue.isPositionFree(position),
 ): QueuePosition | ErrorResult {
-  if (queue.isPositionFree(old)) return old;
+  if (isFree(old)) return old;
   const positionAt = (sequence: number): QueuePosition => ({ rank: old.rank, sequence: BigInt(sequence) });
-  const sequence = numbers.next(fromKeyString(prefixOf(queue.name)), (each) =>
-    queue.isPositionFree(positionAt(each)),
-  );
+  const sequence = numbers.next(fromKeyString(prefixOf(queue.name)), (each) => isFree(positionAt(each)));
   return typeof sequence === 'number' ? positionAt(sequence) : sequence;
 }

@@ -4,11 +4,11 @@
  */
 import type { JournalTable } from '../journal/journal-table.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
-import { STATE_MACHINE_OWNER } from './free-position.js';
+import { freePosition, STATE_MACHINE_OWNER } from './free-position.js';
 import { type BlockedJob, type DelayedJob, stateKeyOf } from './indexed-job.js';
 import { groupValue } from './job-changes.js';
 import type { QueueIndex } from './queue-index.js';
-import { fromKeyString, keyIn, parseQueueKey, prefixOf } from './queue-keys.js';
+import { keyIn, parseQueueKey, prefixOf } from './queue-keys.js';
 import { positionFields, type QueuePosition } from './queue-position.js';
 import type { QueueTable } from './queue-table.js';
 import type { RevisionDraft } from './revision-draft.js';
@@ -72,17 +72,11 @@ export class GroupAdmitter {
     job: BlockedJob,
     isFree: (position: QueuePosition) => boolean,
   ): QueuePosition {
-    const { position } = job;
-    if (draft.hasChanged(keyIn(queue, stateKeyOf(job))) && isFree(position)) return position;
-    const positionAt = (sequence: number): QueuePosition => ({
-      rank: position.rank,
-      sequence: BigInt(sequence),
-    });
+    const hasWaited = !draft.hasChanged(keyIn(queue, stateKeyOf(job)));
+    const mayTake = (each: QueuePosition): boolean => !(hasWaited && each === job.position) && isFree(each);
     const sequenceNumbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
-    const sequence = sequenceNumbers.next(fromKeyString(prefixOf(queue.name)), (each) =>
-      isFree(positionAt(each)),
-    );
+    const position = freePosition(queue, job.position, sequenceNumbers, mayTake);
     sequenceNumbers.commit(0);
-    return typeof sequence === 'number' ? positionAt(sequence) : position;
+    return 'rank' in position ? position : job.position;
   }
 }

@@ -10,7 +10,8 @@
  * POSITION is the job's place in the queue order: its priority and its sequence number. A job of a group begins
  * without any of these keys: it is blocked, and then admitted, as its key `group/ID` records.
  */
-import { formatKeyNumber, formatPosition, type QueuePosition } from './queue-position.js';
+import { sortableDigits } from '@kvd/store-protocol';
+import { formatPosition, type QueuePosition } from './queue-position.js';
 
 /** A job that starts as soon as a worker is available. */
 export interface WaitingJob {
@@ -115,6 +116,8 @@ export interface DoneJob {
   readonly id: string;
   /** The job and its result are retained until this wall-clock time. */
   readonly untilMs: number;
+  /** For how long it reserves its id. */
+  readonly keepMs: number;
   /** The id can be reused from this wall-clock time on. */
   readonly reusableFromMs: number;
   /** Set while its parent retains it (rule J15): the job as its record has it. Both times above are then NEVER_MS. */
@@ -133,7 +136,7 @@ export function stateKeyOf(job: IndexedJob): string {
     case 'waiting':
       return `ready/${formatPosition(job.position)}`;
     case 'delayed':
-      return `later/${formatKeyNumber(job.dueMs)}-${formatPosition(job.position)}`;
+      return `later/${sortableDigits(job.dueMs)}-${formatPosition(job.position)}`;
     case 'blocked':
     case 'admitted':
       return `group/${job.id}`;

@@ -3,9 +3,10 @@
  * the branch's changes, so the operations on jobs look here first.
  */
 import { JOB_WAITS_MAX, type TxnOperationResult, type WaitOutcome } from '@kvd/store-protocol';
+import { asBuffer } from '@kvd/storage';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';
-import type { KvRecord } from '../kv/kv-record.js';
+import { type KvRecord, valueOf } from '../kv/kv-record.js';
 import type { IndexedJob } from './indexed-job.js';
 import type { KeyChange } from './job-changes.js';
 import { isClaimOf } from './life-cycle.js';
@@ -168,6 +169,12 @@ export class BranchJobs {
   /** Counts a wait that this branch ends, and returns its sequence. */
   takeSequence(target: Target): number {
     return nextSequence(target.queue, target.id, this.branch.revision, this.inBranch(target).endedWaits++);
+  }
+
+  /** The key's value before the transaction. */
+  storedValueOf(key: string): Buffer | null {
+    const record = this.branch.storedRecordOf(key);
+    return record && asBuffer(valueOf(record));
   }
 
   write({ prefix }: Target, changes: readonly KeyChange[]): ErrorResult | null {

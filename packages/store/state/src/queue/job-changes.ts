@@ -10,9 +10,9 @@
 import {
   type CachedHandler,
   type CrashRecord,
-  jobPositionKey,
   joinJsonMembers,
   jsonMembers,
+  sortableDigits,
   supports,
 } from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
@@ -54,6 +54,12 @@ export function groupValue({ group, position, dueMs, readyPosition }: Omit<Group
 
 /** A key relative to the queue's prefix, and its new value. Null deletes the key. */
 export type KeyChange = readonly [key: string, value: Uint8Array | null];
+
+/** The key that holds a job's position: under `ready/` if `dueMs` is 0, and otherwise under `later/`. */
+export function queueEntryOf(id: string, position: QueuePosition, dueMs: number): KeyChange {
+  const prefix = dueMs === 0 ? 'ready/' : `later/${sortableDigits(dueMs)}-`;
+  return [prefix + formatPosition(position), Buffer.from(id, 'latin1')];
+}
 
 /** A change of a job's state. Errors and results are JSON, which is copied without being parsed, or empty for none. */
 export type Move =
@@ -121,11 +127,6 @@ export function changesOfMove(
   const { id } = job;
   const oldKey = stateKeyOf(job);
   const leaveOldState: KeyChange = [oldKey, null];
-  const requeueAt = (dueMs: number): KeyChange => [
-    jobPositionKey(formatPosition(position), dueMs),
-    Buffer.from(id, 'latin1'),
-  ];
-  // A due time of 0 puts the job under `ready/`, and any other time under `later/`.
   const dueMs = 'delayMs' in move && move.delayMs > 0 ? wallMs + move.delayMs : 0;
   const startMs = job.state === 'running' ? job.startMs : undefined;
   switch (move.to) {
@@ -136,7 +137,7 @@ export function changesOfMove(
         const block: KeyChange = [`group/${id}`, groupValue({ ...member, dueMs, readyPosition: null })];
         return job.state === 'blocked' ? [block] : [leaveOldState, ...reset, block];
       }
-      const requeue = requeueAt(rules.delaysRequeues ? dueMs : 0);
+      const requeue = queueEntryOf(id, position, rules.delaysRequeues ? dueMs : 0);
       if (move.resumes)
         return [leaveOldState, requeue, [`resume/${id}`, resumeValue({ worker: null, claim: 0 })]];
       // If a delayed job is delayed again to the same time, its key stays the same and must not be deleted.
@@ -147,7 +148,7 @@ export function changesOfMove(
         leaveOldState,
         [`tries/${id}`, Buffer.from(String(tries + 1))],
         [`error/${id}`, move.error],
-        requeueAt(dueMs),
+        queueEntryOf(id, position, dueMs),
       ];
     case 'suspended': {
       const { cached } = move;
@@ -216,10 +217,7 @@ export function changesOfResume(
   dueMs: number,
   rules: QueueRules,
 ): readonly KeyChange[] {
-  const changes: KeyChange[] = [
-    [stateKeyOf(job), null],
-    [jobPositionKey(formatPosition(position), dueMs), Buffer.from(job.id, 'latin1')],
-  ];
+  const changes: KeyChange[] = [[stateKeyOf(job), null], queueEntryOf(job.id, position, dueMs)];
   return rules.tracksHandlers ? [...changes, [`resume/${job.id}`, resumeValue(job)]] : changes;
 }
 

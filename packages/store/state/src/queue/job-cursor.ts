@@ -2,10 +2,10 @@
  * Pagination of job listings. A cursor is the sort key and the id of the first job of the next page, as text that sorts
  * in the order of the listing. It remains valid when that job is gone, and on any replica, so its form must not change.
  */
-import type { JobState } from '@kvd/store-protocol';
+import { type JobState, sortableDigits } from '@kvd/store-protocol';
 import type { IndexedJob } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
-import { formatKeyNumber, formatPosition } from './queue-position.js';
+import { formatPosition } from './queue-position.js';
 
 export function cursorOf(job: IndexedJob): string {
   switch (job.state) {
@@ -19,11 +19,11 @@ export function cursorOf(job: IndexedJob): string {
       return `${formatPosition(job.position)}!${job.id}`;
     // Blocked jobs are listed after the other waiting jobs. No name contains U+0001, so shorter names sort first.
     case 'blocked':
-      return `~${job.group}\x01${formatKeyNumber(job.position.sequence)} ${job.id}`;
+      return `~${job.group}\x01${sortableDigits(job.position.sequence)} ${job.id}`;
     case 'delayed':
-      return `${formatKeyNumber(job.dueMs)}-${formatPosition(job.position)} ${job.id}`;
+      return `${sortableDigits(job.dueMs)}-${formatPosition(job.position)} ${job.id}`;
     case 'done':
-      return `${formatKeyNumber(job.untilMs)} ${job.id}`;
+      return `${sortableDigits(job.untilMs)} ${job.id}`;
   }
 }
 

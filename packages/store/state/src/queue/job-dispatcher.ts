@@ -26,14 +26,12 @@ import { type KeyRecordChange, type KvRecord, valueOf } from '../kv/kv-record.js
 import { recordCompletions } from './completions.js';
 import { freePosition, STATE_MACHINE_OWNER } from './free-position.js';
 import { GroupAdmitter } from './group-admitter.js';
-import { type DelayedJob, isDue, type RunningJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
+import { type DelayedJob, type RunningJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
 import { resumeValue } from './job-changes.js';
 import type { EndedAttempt } from './job-events.js';
 import { attemptTimeoutOf } from './job-record.js';
 import { AT_ONCE } from './job-waits.js';
-import { advanceQueuesV7 } from './earlier-versions/dispatch-v7.js';
 import { LostAttempts } from './lost-attempts.js';
-import type { OpenRevision } from './open-revision.js';
 import type { Assignment, QueueIndex } from './queue-index.js';
 import { keyIn, parseQueueKey } from './queue-keys.js';
 import { positionFields } from './queue-position.js';
@@ -64,7 +62,7 @@ export class JobDispatcher {
   private movesLeft = 0;
   private readonly admitter: GroupAdmitter;
   private readonly waitResolver: WaitResolver;
-  readonly lostAttempts: LostAttempts;
+  private readonly lostAttempts: LostAttempts;
 
   constructor(
     private readonly keySpace: KeySpace,
@@ -93,54 +91,63 @@ export class JobDispatcher {
       if (after === null) this.cleanUpJob(draft, key);
       else this.admitter.revokeIfEnded(draft, key);
     }
-    const { rules } = this.queues;
-    const revision = { draft, now, due, endedAttempts };
-    return rules.endsAttemptsFirst ? this.advanceQueues(revision) : advanceQueuesV7(this, revision, rules);
-  }
 
-  /** Runs the steps of a revision, and returns all its changes. Each step has a budget of its own. */
-  private advanceQueues(revision: OpenRevision): readonly KeyRecordChange[] {
-    // The later steps see the jobs that fail here.
-    this.endAttempts(revision);
+    // Each step has a budget of its own. The later ones see the jobs that fail in the first.
+    const { rules } = this.queues;
+    const { wallMs } = now;
+    if (rules.endsAttemptsFirst) this.endAttempts(draft, due, wallMs, endedAttempts);
     // Waits end before finished jobs expire, so that their parents and children see how they ended.
-    this.resolveWaits(revision);
-    this.runTimers(revision);
-    this.admitJobs(revision);
-    this.dispatchJobs(revision);
-    return changesWithReadyTimes(revision.draft, revision.now.wallMs);
+    this.resolveWaits(draft, due, wallMs);
+    this.renewBudget();
+    for (const queue of due) this.runTimers(draft, queue, wallMs);
+    // Release 0.4.0 dispatches with the budget that its timers have left.
+    if (rules.hasGroups) {
+      this.renewBudget();
+      for (const queue of new Set([...draft.queues, ...due])) this.admitBlockedJobs(draft, queue, wallMs);
+      // Workers must not stay idle while very many jobs become due.
+      this.renewBudget();
+    }
+    for (const queue of new Set([...draft.queues, ...due])) {
+      if (!rules.endsAttemptsFirst) this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, wallMs);
+      this.dispatchWaitingJobs(draft, queue, now);
+    }
+    return rules.endsAttemptsFirst ? changesWithReadyTimes(draft, wallMs) : draft.allChanges;
   }
 
   /** Records completions, and ends the attempts that no worker will end. */
-  private endAttempts({ draft, now, due, endedAttempts }: OpenRevision): void {
+  private endAttempts(
+    draft: RevisionDraft,
+    due: readonly QueueIndex[],
+    wallMs: number,
+    endedAttempts: readonly EndedAttempt[],
+  ): void {
     recordCompletions(draft, endedAttempts);
     // Rewriting a worker's key wakes its long poll, and it aborts the handlers of the jobs that it no longer has.
     for (const { queue, job, isByWorker } of endedAttempts)
       if (!isByWorker) draft.touch(keyIn(queue, `worker/${job.worker}`));
     this.renewBudget();
     for (const queue of new Set([...draft.queues, ...due]))
-      this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, now.wallMs);
-    for (const queue of due) this.lostAttempts.timeOut(draft, queue, now.wallMs);
+      this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, wallMs);
+    for (const queue of due) this.lostAttempts.timeOut(draft, queue, wallMs);
   }
 
-  runTimers({ draft, now, due }: OpenRevision): void {
-    this.renewBudget();
-    for (const queue of due) {
-      this.promoteDelayedJobs(draft, queue, now.wallMs);
-      this.endSuspensions(draft, queue, now.wallMs);
-      this.deleteExpiredJobs(draft, queue, now.wallMs);
+  /** Moves the delayed and suspended jobs that are due to the waiting list, and deletes the jobs whose retention has expired. */
+  private runTimers(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
+    for (const job of this.withinBudget(() => queue.dueDelayedJobs(wallMs))) {
+      draft.delete(keyIn(queue, stateKeyOf(job)));
+      this.addToWaiting(draft, queue, job);
+    }
+    for (const job of this.withinBudget(() => queue.dueSuspensions(wallMs))) this.resume(draft, queue, job);
+    for (const { id } of this.withinBudget(() => queue.expiredJobs(wallMs))) {
+      // Each step is another key to delete.
+      this.movesLeft -= queue.subkeyCount(id);
+      this.deleteJob(draft, queue, id);
     }
   }
 
-  /** Admits the next jobs of groups. */
-  admitJobs({ draft, now, due }: OpenRevision): void {
-    this.renewBudget();
-    for (const queue of new Set([...draft.queues, ...due])) this.admitBlockedJobs(draft, queue, now.wallMs);
-  }
-
-  /** Gives the workers jobs. This has its own budget, so that they do not stay idle while very many jobs become due. */
-  private dispatchJobs({ draft, now, due }: OpenRevision): void {
-    this.renewBudget();
-    for (const queue of new Set([...draft.queues, ...due])) this.dispatchWaitingJobs(draft, queue, now);
+  /** Yields the first of `jobs()` again and again, for one move each. The caller must move that job, which changes the index. */
+  private *withinBudget<Job>(jobs: () => Iterable<Job>): Generator<Job> {
+    for (let [job] = jobs(); job !== undefined && this.tryConsumeMove(); [job] = jobs()) yield job;
   }
 
   /**
@@ -188,40 +195,10 @@ export class JobDispatcher {
       : null;
   }
 
-  private endSuspensions(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
-    for (;;) {
-      const [job] = queue.dueSuspensions(wallMs);
-      if (job === undefined || !this.tryConsumeMove()) return;
-      this.resume(draft, queue, job);
-    }
-  }
-
   resume(draft: RevisionDraft, queue: QueueIndex, job: SuspendedJob): void {
     draft.delete(keyIn(queue, stateKeyOf(job)));
     this.addToWaiting(draft, queue, job);
     if (queue.rules.tracksHandlers) draft.put(keyIn(queue, `resume/${job.id}`), resumeValue(job));
-  }
-
-  /** Moves the delayed jobs that are due to the waiting list. */
-  private promoteDelayedJobs(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
-    for (;;) {
-      const job = queue.pending.delayed.first;
-      if (job === undefined || !isDue(job, wallMs) || !this.tryConsumeMove()) return;
-      draft.delete(keyIn(queue, stateKeyOf(job)));
-      this.addToWaiting(draft, queue, job);
-    }
-  }
-
-  /** Deletes the done and the failed jobs whose retention has expired. */
-  private deleteExpiredJobs(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
-    for (;;) {
-      const done = queue.done.inOrder.first;
-      const [job] = done !== undefined && isDue(done, wallMs) ? [done] : queue.expiredFailures(wallMs);
-      if (job === undefined || !this.tryConsumeMove()) return;
-      // Each step is another key to delete.
-      this.movesLeft -= queue.subkeyCount(job.id);
-      this.deleteJob(draft, queue, job.id);
-    }
   }
 
   deleteJob(draft: RevisionDraft, queue: QueueIndex, id: string): void {
@@ -236,7 +213,7 @@ export class JobDispatcher {
    * Ends the waits that can end. Only the queues whose timers have fired (`due`) also end waits by their timeout. Work in
    * one queue can cause work in another, so this repeats until none is left.
    */
-  resolveWaits({ draft, now: { wallMs }, due }: OpenRevision): void {
+  private resolveWaits(draft: RevisionDraft, due: readonly QueueIndex[], wallMs: number): void {
     this.renewBudget();
     let movesBefore: number;
     do {
@@ -256,11 +233,8 @@ export class JobDispatcher {
 
   /** Rule J1: only the first blocked job of a group is admitted, and only into a free slot of that group. */
   admitBlockedJobs(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
-    for (;;) {
-      const job = queue.nextToAdmit;
-      if (job === undefined || !this.tryConsumeMove()) return;
+    for (let job = queue.nextToAdmit; job !== undefined && this.tryConsumeMove(); job = queue.nextToAdmit)
       this.admitter.admit(draft, queue, job, wallMs);
-    }
   }
 
   /** Assigns waiting jobs to workers, until there are no more of either or the rate limit is reached. */
@@ -336,7 +310,7 @@ export class JobDispatcher {
     sequenceNumbers.commit(0);
   }
 
-  renewBudget(): void {
+  private renewBudget(): void {
     this.movesLeft = MOVES_MAX;
   }
 

@@ -15,7 +15,7 @@ import {
   waitKey,
 } from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
-import { modRevisionOf, valueOf } from '../kv/kv-record.js';
+import { modRevisionOf } from '../kv/kv-record.js';
 import { cancelRequestAfter } from './cancel-request.js';
 import { refusalOfDeletion } from './due-compensations.js';
 import { freePosition } from './free-position.js';
@@ -38,6 +38,7 @@ import {
   type MovedJob,
   reportedFailure,
 } from './job-changes.js';
+import type { AttemptOutcome } from './job-outcomes.js';
 import { parseJobOptions } from './job-record.js';
 import { mayBeByReleasedWorker, transitionOfMove } from './earlier-versions/move-job.js';
 import { type JobFacts, transitionOf, WAITING } from './life-cycle.js';
@@ -48,15 +49,11 @@ import { type CancelEvent, cancelRequestValue } from './wait-records.js';
 export interface EndedAttempt {
   readonly queue: QueueIndex;
   readonly job: RunningJob;
-  readonly to: Move['to'];
+  readonly outcome: AttemptOutcome;
   /** True if the job has completed, and is not retained. */
   readonly isDeleted: boolean;
   /** False if the worker may not know of it. */
   readonly isByWorker: boolean;
-  /** True if the job was released together with the record of a postponement (rule H14). */
-  readonly isPostponed: boolean;
-  /** True if the job has ended with a clean cancellation (rule J21). */
-  readonly isCanceled: boolean;
 }
 
 type Operation = JobEventOperation | CancelJob | MoveJob;
@@ -84,7 +81,7 @@ function isError(applied: Applied): applied is ErrorResult {
 function isIdle(queue: QueueIndex, { id, state }: IndexedJob): boolean {
   if (state === 'running') return false;
   // The key `resume/ID` of a postponed job only names its next worker.
-  const isPostponed = queue.rules.postponesJobs && queue.waits.hasPostponement(id);
+  const isPostponed = queue.rules.postponesJobs && queue.waits.hasCallRecord(id, POSTPONEMENT_RECORD);
   return (
     state === 'suspended' || (queue.suspensionOf(id) !== undefined && !isPostponed) || !wasCutOff(queue, id)
   );
@@ -159,7 +156,7 @@ export class JobEvents {
       job,
       wallMs: this.context.wallMs,
       attempt: this.jobs.inBranch(target).hasResetAttempts ? 1 : queue.extras.countedAttempt(id),
-      options: () => parseJobOptions(this.storedValueOf(jobKey)),
+      options: () => parseJobOptions(this.jobs.storedValueOf(jobKey)),
       rules: queue.rules,
       finalRequest: () => queue.finalRequestOf(id),
       hasCancelRequest: () => queue.cancelRequestOf(id) !== undefined,
@@ -198,7 +195,8 @@ export class JobEvents {
       case 'reported': {
         const key = `${prefix}failed/${id}`;
         return (
-          this.branch.putOrDelete(key, reportedFailure(this.storedValueOf(key) as Uint8Array)) ?? 'failed'
+          this.branch.putOrDelete(key, reportedFailure(this.jobs.storedValueOf(key) as Uint8Array)) ??
+          'failed'
         );
       }
       default: {
@@ -231,15 +229,6 @@ export class JobEvents {
     const request = cancelRequestAfter(event, wait.request, queue.hasHistory(id), queue.rules);
     if (request === wait.request) return null;
     return this.jobs.write(target, [[key, request && cancelRequestValue(wait, request)]]);
-  }
-
-  private hasPut(key: string): boolean {
-    return this.branch.hasChanged(key) && this.branch.exists(key);
-  }
-
-  private storedValueOf(key: string): Uint8Array | null {
-    const record = this.branch.storedRecordOf(key);
-    return record && valueOf(record);
   }
 
   private writeMove(
@@ -286,7 +275,7 @@ export class JobEvents {
       mayHaveLostStep:
         job.state === 'failed' &&
         (extras.crashes !== null ||
-          (tries > 0 && parseJobOptions(this.storedValueOf(target.jobKey)).attemptTimeoutMs > 0)),
+          (tries > 0 && parseJobOptions(this.jobs.storedValueOf(target.jobKey)).attemptTimeoutMs > 0)),
     };
     const changes = [...changesOfMove(move, moved)];
     // Rule J12: a parent deletes a child that it takes for unstarted, and a retry would then add one with another id.
@@ -313,17 +302,11 @@ export class JobEvents {
         operation.type === 'move-job'
           ? mayBeByReleasedWorker(operation, queue.workers.get(job.worker))
           : 'byWorker' in operation && operation.byWorker;
-      const isPostponed =
-        operation.type === 'release-job' && this.hasPut(prefix + waitKey(id, POSTPONEMENT_RECORD));
-      this.endedAttempts.push({
-        queue,
-        job,
-        to: move.to,
-        isDeleted: deletesJob(move, isLinked),
-        isByWorker,
-        isPostponed,
-        isCanceled: move.to === 'failed' && move.isCanceled === true,
-      });
+      const record = operation.type === 'release-job' ? prefix + waitKey(id, POSTPONEMENT_RECORD) : null;
+      const isPostponed = record !== null && this.branch.hasChanged(record) && this.branch.exists(record);
+      const isCanceled = move.to === 'failed' && move.isCanceled === true;
+      const outcome = isPostponed ? 'postponed' : isCanceled ? 'canceled' : move.to;
+      this.endedAttempts.push({ queue, job, outcome, isDeleted: deletesJob(move, isLinked), isByWorker });
     }
     return (
       this.jobs.write(target, changes) ?? (move.to === 'waiting' && move.delayMs > 0 ? 'delayed' : move.to)

@@ -19,6 +19,8 @@ export interface JobExtras {
   hasDone: boolean;
   /** By step number. Null if there are none. */
   steps: Map<number, IndexedStep> | null;
+  /** The highest of those numbers, or 0. Null after the deletion of a step, until it is needed. */
+  lastStep: number | null;
 }
 
 export interface IndexedStep {
@@ -27,8 +29,6 @@ export interface IndexedStep {
   readonly nameHash: number;
 }
 
-/** For so few steps, a search costs less than an entry in a weak map. */
-const UNCACHED_STEPS_MAX = 8;
 const NONE: Readonly<JobExtras> = {
   tries: null,
   crashes: null,
@@ -36,12 +36,11 @@ const NONE: Readonly<JobExtras> = {
   hasNotes: false,
   hasDone: false,
   steps: null,
+  lastStep: 0,
 };
 
 export class JobExtrasIndex {
   private readonly byId = new Map<string, JobExtras>();
-  /** Caches the highest number in each map of steps. */
-  private readonly lastNumbers = new WeakMap<object, number>();
 
   get size(): number {
     return this.byId.size;
@@ -69,12 +68,9 @@ export class JobExtrasIndex {
 
   /** The highest number of a step of the job, or 0. */
   lastStepNumber(id: string): number {
-    const { steps } = this.get(id);
-    if (steps === null) return 0;
-    if (steps.size <= UNCACHED_STEPS_MAX) return Math.max(...steps.keys());
-    const last = this.lastNumbers.get(steps) ?? [...steps.keys()].reduce((a, b) => Math.max(a, b));
-    this.lastNumbers.set(steps, last);
-    return last;
+    const extras = this.byId.get(id);
+    if (extras === undefined) return 0;
+    return (extras.lastStep ??= extras.steps?.keys().reduce((a, b) => Math.max(a, b)) ?? 0);
   }
 
   /** The numbers of the job's steps whose names have this checksum. */
@@ -97,10 +93,9 @@ export class JobExtrasIndex {
     const steps = this.get(id).steps ?? new Map<number, IndexedStep>();
     if (step === null) steps.delete(number);
     else steps.set(number, step);
-    const last = this.lastNumbers.get(steps);
-    if (step === null) this.lastNumbers.delete(steps);
-    else if (last !== undefined) this.lastNumbers.set(steps, Math.max(last, number));
-    this.update(id, { steps: steps.size > 0 ? steps : null });
+    const last = this.get(id).lastStep;
+    const lastStep = step === null || last === null ? null : Math.max(last, number);
+    this.update(id, { steps: steps.size > 0 ? steps : null, lastStep });
   }
 
   /** Returns the job's step keys, relative to the queue's prefix, ordered by step number. */

@@ -28,9 +28,11 @@ import {
   waitKey,
 } from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
+import type { IndexedJob } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString } from './queue-keys.js';
-import type { EndedWait } from './wait-records.js';
+import { resultErrorOfDone } from './records.js';
+import { type EndedWait, jobNameOf } from './wait-records.js';
 
 /**
  * The fields that are computed here. A 0.4.0 worker writes everything that it received back into `notes/ID`, so stale
@@ -51,33 +53,28 @@ const COMPUTED_FIELDS = [
   'postponed',
 ] as const;
 
-/**
- * `valueOf` reads a key relative to the queue's prefix. `resumes` is that field, or 0. The result never exceeds the maximum
- * value size.
- */
+const EMPTY = Buffer.alloc(0);
+
+/** Reads a key relative to the queue's prefix. */
+type ValueReader = (key: string) => Uint8Array;
+
+/** `resumes` is that field, or 0. The result never exceeds the maximum value size. */
 export function notesForWorker(
   queue: QueueIndex,
   id: string,
-  valueOf: (key: string) => Uint8Array,
+  valueOf: ValueReader,
   resumes: number,
 ): Uint8Array {
   // `storedSteps` and `crashes` are null if the job has no such keys.
   const { hasNotes, steps: storedSteps, crashes } = queue.extras.get(id);
-  const storedNotes = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : Buffer.alloc(0);
+  const storedNotes = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : EMPTY;
   const hasNothingToAdd = storedSteps === null && crashes === null && !queue.waits.hasKeysOf(id);
   if (hasNothingToAdd && !mayContainComputedFields(storedNotes)) return storedNotes;
 
-  const fields = jsonMembers(storedNotes.toString());
-  for (const name of COMPUTED_FIELDS) fields.delete(name);
+  const fields = commonFieldsOf(queue, id, storedNotes, valueOf);
   if (crashes !== null) fields.set('crashes', JSON.stringify(crashes));
-  setCancellation(fields, queue, id);
-  if (queue.waits.hasPostponement(id)) fields.set('postponed', postponementJson(id, valueOf));
   const parent = queue.waits.parentOf(id);
-  if (parent !== undefined)
-    fields.set(
-      'parent',
-      JSON.stringify({ queue: fromKeyString(parent.queue), id: fromKeyString(parent.id) }),
-    );
+  if (parent !== undefined) fields.set('parent', JSON.stringify(jobNameOf(parent)));
   if (resumes > 0) {
     fields.set('resumes', String(resumes)).set('waitsOmitted', 'true');
     fields.set('endedWaits', waitsJson(id, queue.waits.endedAfter(id, resumes), valueOf) ?? 'null');
@@ -98,100 +95,76 @@ export function notesForWorker(
     }
     fields.set('stepsOmitted', 'true');
   }
-  // If the result is too large, drop the waits, which a worker can read itself, and then the progress, which it can do
-  // without. Failing that, send the stored value.
+  return shortenedToFit(fields) ?? storedNotes;
+}
+
+/** The notes of a listed job. A suspended one has its pending waits. A done one says why its result is missing, and how many signals it left. */
+export function notesForListing(
+  queue: QueueIndex,
+  { id, state }: IndexedJob,
+  valueOf: ValueReader,
+): Uint8Array {
+  const storedNotes = queue.extras.get(id).hasNotes ? asBuffer(valueOf(`notes/${id}`)) : EMPTY;
+  const fields = commonFieldsOf(queue, id, storedNotes, valueOf);
+  const waits = state === 'suspended' ? waitsJson(id, queue.waits.pendingOf(id), valueOf) : null;
+  if (waits !== null) fields.set('waits', waits);
+  if (state === 'done') {
+    const [resultError, unreadSignals] = [
+      resultErrorOfDone(valueOf(`done/${id}`)),
+      queue.waits.signalCount(id),
+    ];
+    if (resultError !== undefined) fields.set('resultError', resultError);
+    if (unreadSignals > 0) fields.set('unreadSignals', String(unreadSignals));
+    fields.delete('postponed');
+  }
+  return fields.size === 0 ? EMPTY : (shortenedToFit(fields) ?? storedNotes);
+}
+
+/** The stored fields, whether the job was asked to cancel and how that has ended, and its postponement. */
+function commonFieldsOf(
+  queue: QueueIndex,
+  id: string,
+  storedNotes: Buffer,
+  valueOf: ValueReader,
+): Map<string, string> {
+  const fields = jsonMembers(storedNotes.toString());
+  for (const name of COMPUTED_FIELDS) fields.delete(name);
+  if (queue.cancelRequestOf(id) !== undefined) {
+    fields.set('cancelRequested', 'true');
+    if (queue.failed.get(id)?.isCanceled) fields.set('canceled', 'true');
+  }
+  if (queue.waits.hasCallRecord(id, POSTPONEMENT_RECORD)) {
+    // A client can store any bytes in the record.
+    const record = asBuffer(valueOf(waitKey(id, POSTPONEMENT_RECORD))).toString();
+    fields.set('postponed', joinJsonMembers(jsonMembers(record)));
+  }
+  return fields;
+}
+
+/** If the fields are too large, drops the waits, which a client can read itself, and then the progress, which it can do without. */
+function shortenedToFit(fields: Map<string, string>): Uint8Array | null {
   const complete = encodeIfFits(fields);
   if (complete !== null) return complete;
   if (fields.delete('waits')) fields.set('waitsOmitted', 'true');
   if (fields.has('endedWaits')) fields.set('endedWaits', 'null');
-  return (
-    encodeIfFits(fields) ?? encodeIfFits([...fields].filter(([name]) => name !== 'progress')) ?? storedNotes
-  );
-}
-
-/** Removes the copies of a job's waits and parent that a 0.4.0 worker may have written back into `notes/ID`. */
-export function withoutCopiedWaits(storedNotes: Uint8Array): Uint8Array {
-  if (!mayContainComputedFields(asBuffer(storedNotes))) return storedNotes;
-  const fields = jsonMembers(asBuffer(storedNotes).toString());
-  const copies = ['waits', 'parent', 'cancelRequested', 'canceled'].filter((name) => fields.delete(name));
-  return (copies.length > 0 && encodeIfFits(fields)) || storedNotes;
+  return encodeIfFits(fields) ?? encodeIfFits([...fields].filter(([name]) => name !== 'progress'));
 }
 
 /** The notes that tell a worker which waits of a running job have ended. Without `valueOf`, it has to read them itself. */
 export function notesOfEndedWaits(
   id: string,
   waits: readonly EndedWait[],
-  valueOf: ((key: string) => Uint8Array) | null,
+  valueOf: ValueReader | null,
 ): Uint8Array {
   const json = valueOf && waitsJson(id, waits, valueOf);
   return (json === null ? null : encodeIfFits([['endedWaits', json]])) ?? Buffer.from('{"endedWaits":null}');
-}
-
-/** The notes of a done job: its progress, why its result is missing (given as JSON), and how many signals it left. */
-export function notesOfDone(
-  storedNotes: Uint8Array,
-  resultError: string | undefined,
-  unreadSignals: number,
-): Uint8Array {
-  const added = new Map<string, string>();
-  if (resultError !== undefined) added.set('resultError', resultError);
-  if (unreadSignals > 0) added.set('unreadSignals', String(unreadSignals));
-  if (added.size === 0) return storedNotes;
-  return (
-    encodeIfFits(new Map([...jsonMembers(asBuffer(storedNotes).toString()), ...added])) ??
-    encodeIfFits(added) ??
-    storedNotes
-  );
-}
-
-/** Adds to the notes of a listed job whether it was asked to cancel, and how that has ended. */
-export function withCancellation(notes: Uint8Array, queue: QueueIndex, id: string): Uint8Array {
-  if (queue.cancelRequestOf(id) === undefined) return notes;
-  const fields = jsonMembers(asBuffer(notes).toString());
-  setCancellation(fields, queue, id);
-  return encodeIfFits(fields) ?? notes;
-}
-
-function setCancellation(fields: Map<string, string>, queue: QueueIndex, id: string): void {
-  if (queue.cancelRequestOf(id) === undefined) return;
-  fields.set('cancelRequested', 'true');
-  if (queue.failed.get(id)?.isCanceled) fields.set('canceled', 'true');
-}
-
-/** Adds the record of its postponement to the notes of a listed job. */
-export function withPostponement(
-  notes: Uint8Array,
-  id: string,
-  valueOf: (key: string) => Uint8Array,
-): Uint8Array {
-  return (
-    encodeIfFits(jsonMembers(asBuffer(notes).toString()).set('postponed', postponementJson(id, valueOf))) ??
-    notes
-  );
-}
-
-/** A client can store any bytes in the record. */
-function postponementJson(id: string, valueOf: (key: string) => Uint8Array): string {
-  return joinJsonMembers(jsonMembers(asBuffer(valueOf(waitKey(id, POSTPONEMENT_RECORD))).toString()));
-}
-
-/** The notes of a suspended job in a listing: its progress, and the waits that are pending. */
-export function notesOfSuspended(
-  queue: QueueIndex,
-  id: string,
-  storedNotes: Uint8Array,
-  valueOf: (key: string) => Uint8Array,
-): Uint8Array {
-  const waits = waitsJson(id, queue.waits.pendingOf(id), valueOf);
-  if (waits === null) return storedNotes;
-  return encodeIfFits(jsonMembers(asBuffer(storedNotes).toString()).set('waits', waits)) ?? storedNotes;
 }
 
 /** Returns these waits of the job as a JSON object, or null if they have no chance to fit. */
 function waitsJson(
   id: string,
   waits: readonly { readonly name: string; readonly revision: number }[],
-  valueOf: (key: string) => Uint8Array,
+  valueOf: ValueReader,
 ): string | null {
   const members: [name: string, json: string][] = [];
   let length = 0;

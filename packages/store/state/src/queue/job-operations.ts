@@ -9,28 +9,17 @@
  * A key of type `string` is a key string, which has one character per byte. `toKeyString()` makes one from text.
  */
 import {
-  type AddWait,
-  type CallJob,
   CANCEL_REQUEST,
-  type CancelJob,
   DEFAULT_JOB_ID_KEEP_MS,
   type Enqueue,
-  type JobEventOperation,
-  jobOrder,
-  jobPositionKey,
-  type MoveJob,
-  type MoveWait,
   queuePrefix,
-  type RecordStep,
-  type SignalJob,
   supports,
   type TxnOperation,
   VALUE_BYTES_MAX,
   waitKey,
-  type WithdrawWait,
+  type WaitTarget,
 } from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
-import { valueOf } from '../kv/kv-record.js';
 import { type ChildIdentity, identityFrom } from './child-identity.js';
 import {
   BranchJobs,
@@ -40,27 +29,17 @@ import {
   requirementFailed,
   type Target,
 } from './job-branch.js';
-import { groupValue, type KeyChange } from './job-changes.js';
+import { groupValue, type KeyChange, queueEntryOf } from './job-changes.js';
 import { JobEvents } from './job-events.js';
 import { jobRecordOf } from './job-record.js';
 import { isRawRequeue } from './earlier-versions/move-job.js';
 import { prefixOf, toKeyString } from './queue-keys.js';
-import { positionOf } from './queue-position.js';
+import { positionOf, type QueuePosition } from './queue-position.js';
 import { recordStep } from './record-step.js';
-import { keepMsOfDone } from './records.js';
 import { WaitOperations } from './wait-operations.js';
 
-export type JobOperation =
-  | Enqueue
-  | JobEventOperation
-  | MoveJob
-  | CancelJob
-  | RecordStep
-  | SignalJob
-  | AddWait
-  | CallJob
-  | WithdrawWait
-  | MoveWait;
+/** The operations that name a job, or a wait of one. */
+export type JobOperation = Extract<TxnOperation, { readonly queue: string } | { readonly wait: WaitTarget }>;
 
 export const JOB_TOO_LARGE = errorResult(
   'KVD_TOO_LARGE',
@@ -95,16 +74,6 @@ export class JobOperations {
     switch (operation.type) {
       case 'enqueue':
         return this.isSignalWithStart(operation) ? this.startForSignal(operation) : this.enqueue(operation);
-      case 'complete-job':
-      case 'fail-job':
-      case 'release-job':
-      case 'suspend-job':
-      case 'retry-job':
-      case 'run-job-now':
-      case 'remove-job':
-      case 'resume-job':
-      case 'request-cancel':
-        return this.events.apply(operation);
       case 'cancel-job':
         return this.events.cancel(operation);
       case 'move-job':
@@ -121,6 +90,8 @@ export class JobOperations {
         return this.waits.withdraw(operation);
       case 'move-wait':
         return this.waits.move(operation);
+      default:
+        return this.events.apply(operation);
     }
   }
 
@@ -140,11 +111,10 @@ export class JobOperations {
    */
   private startForSignal(operation: Enqueue): Outcome {
     const target = this.jobs.targetOf(operation.queue, operation.id);
-    const { id, prefix, queue } = target;
+    const { id, queue } = target;
     const end = queue?.endOf(id);
-    const done = end?.state === 'done' ? this.branch.storedRecordOf(`${prefix}done/${id}`) : null;
     const isReplaced =
-      done !== null && keepMsOfDone(valueOf(done)) === DEFAULT_JOB_ID_KEEP_MS && !queue?.waits.linkOf(id);
+      end?.state === 'done' && end.keepMs === DEFAULT_JOB_ID_KEEP_MS && !queue?.waits.linkOf(id);
     const enqueued = this.enqueue(operation, isReplaced);
     if (enqueued.type === 'error' || enqueued.added || this.jobs.stateInBranch(target) === 'added')
       return enqueued;
@@ -188,7 +158,7 @@ export class JobOperations {
     if (operation.group !== undefined && record.length > VALUE_BYTES_MAX) return JOB_TOO_LARGE;
     const entry = operation.group
       ? this.groupEntry(operation, operation.group, target)
-      : this.queueEntry(operation, id, target);
+      : this.queueEntry(operation, target);
     if ('type' in entry) return entry;
     // The branch may have finished a job with the same id. Both steps together count as one change to its key.
     this.branch.undo(jobKey);
@@ -243,19 +213,17 @@ export class JobOperations {
   /** The key `ready/POSITION` of a new job, or `later/TIME-POSITION` if it is delayed. */
   private queueEntry(
     operation: Omit<Enqueue, 'type'>,
-    id: string,
-    { prefix, queue }: Target,
+    { id, prefix, queue }: Target,
   ): KeyChange | ErrorResult {
     const dueMs = dueMsOf(operation, this.context.wallMs);
-    const keyOf = (sequence: number): string =>
-      jobPositionKey(jobOrder(sequence, operation.terms?.priority), dueMs);
+    const positionAt = (sequence: number): QueuePosition => positionOf(sequence, operation.terms?.priority);
     const isInIndex = dueMs === 0 && this.context.queues.indexesAllStateKeys;
     const isFree = (sequence: number): boolean =>
       isInIndex
-        ? (queue?.isPositionFree(positionOf(sequence, operation.terms?.priority)) ?? true)
-        : !this.branch.isStored(prefix + keyOf(sequence));
+        ? (queue?.isPositionFree(positionAt(sequence)) ?? true)
+        : !this.branch.isStored(prefix + queueEntryOf(id, positionAt(sequence), dueMs)[0]);
     const sequence = this.context.numbers.next(queuePrefix(operation.queue), isFree);
-    return typeof sequence === 'number' ? [keyOf(sequence), Buffer.from(id)] : sequence;
+    return typeof sequence === 'number' ? queueEntryOf(id, positionAt(sequence), dueMs) : sequence;
   }
 
   /** The key `group/ID` of a new job. Its number follows those of the group's other jobs, even if a client wrote them. */

@@ -4,6 +4,9 @@
  */
 import type { JobTarget, Revision } from '@kvd/store-protocol';
 
+/** The state to which an attempt has moved its job, unless that was a postponement (rule H14) or a clean cancellation (rule J21). */
+export type AttemptOutcome = JobTarget | 'postponed' | 'canceled';
+
 export interface JobOutcomeCounts {
   completed: number;
   /** Jobs that have failed for good, other than by a clean cancellation. */
@@ -20,32 +23,23 @@ export interface JobOutcomeCounts {
 /** A queue's counts outlive its keys, but only those of this many queues are sure to. */
 const FORMER_QUEUES_MAX = 1_024;
 
+export function noOutcomes(): JobOutcomeCounts {
+  return { completed: 0, failed: 0, canceled: 0, failedAttempts: 0, postponed: 0, lastFailure: 0 };
+}
+
 export class JobOutcomes {
   /** By queue name, as a key string. */
   readonly byQueue = new Map<string, JobOutcomeCounts>();
 
   constructor(private readonly queues: ReadonlyMap<string, unknown>) {}
 
-  /** Counts an attempt that has ended in this revision, by the state to which it has moved its job. */
-  record(queue: string, to: JobTarget, revision: Revision): void {
-    if (to === 'waiting' || to === 'suspended') return;
+  /** Counts an attempt that has ended in this revision. */
+  record(queue: string, outcome: AttemptOutcome, revision: Revision): void {
+    if (outcome === 'waiting' || outcome === 'suspended') return;
     const counts = this.countsOf(queue);
-    if (to === 'done') counts.completed += 1;
-    else counts.failedAttempts += 1;
-    if (to === 'failed') {
-      counts.failed += 1;
-      counts.lastFailure = revision;
-    }
-  }
-
-  recordCancellation(queue: string): void {
-    this.countsOf(queue).canceled += 1;
-  }
-
-  recordPostponement(queue: string, revision: Revision): void {
-    const counts = this.countsOf(queue);
-    counts.postponed += 1;
-    counts.lastFailure = revision;
+    if (outcome !== 'delayed') counts[outcome === 'done' ? 'completed' : outcome] += 1;
+    if (outcome === 'delayed' || outcome === 'failed') counts.failedAttempts += 1;
+    if (outcome === 'failed' || outcome === 'postponed') counts.lastFailure = revision;
   }
 
   private countsOf(name: string): JobOutcomeCounts {
@@ -55,7 +49,7 @@ export class JobOutcomes {
     if (this.byQueue.size >= 2 * this.queues.size + FORMER_QUEUES_MAX) {
       for (const other of this.byQueue.keys()) if (!this.queues.has(other)) this.byQueue.delete(other);
     }
-    counts = { completed: 0, failed: 0, canceled: 0, failedAttempts: 0, postponed: 0, lastFailure: 0 };
+    counts = noOutcomes();
     this.byQueue.set(name, counts);
     return counts;
   }

@@ -10,12 +10,9 @@
 import {
   CALL_RECORD_PREFIX,
   CALL_RECORDS_MAX,
-  COMPENSATION_RECORD,
   deadlineMsOf,
   JOB_SIGNALS_MAX,
   JOB_WAITS_MAX,
-  PARENT_RECORD,
-  POSTPONEMENT_RECORD,
   signalKey,
   waitKey,
 } from '@kvd/store-protocol';
@@ -136,19 +133,8 @@ export class JobWaits {
     return this.waitCount(id) - this.exemptCount(id);
   }
 
-  /** Rule H14. */
-  hasPostponement(id: string): boolean {
-    return this.withdrawn.size > 0 && this.withdrawn.get({ id, name: POSTPONEMENT_RECORD }) !== undefined;
-  }
-
-  /** Rule J22. */
-  isCompensating(id: string): boolean {
-    return this.withdrawn.get({ id, name: COMPENSATION_RECORD }) !== undefined;
-  }
-
-  /** Rule J15. */
-  isStructuredParent(id: string): boolean {
-    return this.withdrawn.get({ id, name: PARENT_RECORD }) !== undefined;
+  hasCallRecord(id: string, name: string): boolean {
+    return this.withdrawn.size > 0 && this.withdrawn.get({ id, name }) !== undefined;
   }
 
   private exemptCount(id: string): number {
@@ -190,12 +176,7 @@ export class JobWaits {
 
   /** The waits into which this job's result or error was copied. */
   withResultOf(child: JobRef): readonly EndedWait[] {
-    const waits: EndedWait[] = [];
-    for (const wait of this.results.skipWhile((each) => byJob(each.child, child) < 0)) {
-      if (byJob(wait.child, child) > 0) break;
-      waits.push(wait);
-    }
-    return waits;
+    return [...this.results.range((each) => byJob(each.child, child))];
   }
 
   firstPendingOf(id: string): PendingWait | undefined {
@@ -412,17 +393,8 @@ function byName(a: JobItem, b: JobItem): number {
 }
 
 /** The first `max` items of one job. */
-function itemsOf<Item extends JobItem>(
-  set: Pick<SortedSet<Item>, 'skipWhile'>,
-  id: string,
-  max: number,
-): readonly Item[] {
-  const items: Item[] = [];
-  for (const item of set.skipWhile((each) => each.id < id)) {
-    if (item.id !== id || items.length === max) break;
-    items.push(item);
-  }
-  return items;
+function itemsOf<Item extends JobItem>(set: Pick<SortedSet<Item>, 'range'>, id: string, max: number): Item[] {
+  return [...set.range((each) => compareText(each.id, id)).take(max)];
 }
 
 /** Changes a count, and keeps no entry for 0. */

@@ -32,24 +32,10 @@ import { valueOf } from '../kv/kv-record.js';
 import { type IndexedJob, type RunningJob, stateKeyOf } from './indexed-job.js';
 import { cursorOf, jobsFrom } from './job-cursor.js';
 import { byPosition } from './job-lists.js';
-import {
-  notesForWorker,
-  notesOfDone,
-  notesOfEndedWaits,
-  notesOfSuspended,
-  withCancellation,
-  withoutCopiedWaits,
-  withPostponement,
-} from './job-notes.js';
+import { notesForListing, notesForWorker, notesOfEndedWaits } from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString, isId, prefixOf } from './queue-keys.js';
-import {
-  asNonNegativeInteger,
-  parseJsonFields,
-  RESULT_FIELD,
-  resultErrorOfDone,
-  resultOfDone,
-} from './records.js';
+import { asNonNegativeInteger, parseJsonFields, RESULT_FIELD, resultOfDone } from './records.js';
 import type { EndedWait } from './wait-records.js';
 import type { Worker } from './worker-pool.js';
 
@@ -239,23 +225,9 @@ class JobReader {
     if (indexed === undefined || !isId(id)) return null;
     const state = indexed.state === 'blocked' || indexed.state === 'admitted' ? 'waiting' : indexed.state;
     const readValue = (key: string): Uint8Array => (detail === 'no contents' ? EMPTY : this.valueOf(key));
-    const { tries, hasNotes } = queue.extras.get(id);
-    const storedNotes = (): Uint8Array => (hasNotes ? withoutCopiedWaits(readValue(`notes/${id}`)) : EMPTY);
-    const listedNotes = (): Uint8Array => {
-      if (state === 'done') {
-        const resultError = resultErrorOfDone(readValue(`done/${id}`));
-        return withCancellation(
-          notesOfDone(storedNotes(), resultError, queue.waits.signalCount(id)),
-          queue,
-          id,
-        );
-      }
-      let notes =
-        state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
-      if (detail === 'no contents') return notes;
-      if (queue.waits.hasPostponement(id)) notes = withPostponement(notes, id, readValue);
-      return withCancellation(notes, queue, id);
-    };
+    const { tries } = queue.extras.get(id);
+    const listedNotes = (): Uint8Array =>
+      detail === 'no contents' ? EMPTY : notesForListing(queue, indexed, readValue);
     const hasSteps = detail === 'with steps' || detail === 'for its worker';
     const resumes = detail === 'for its worker' && indexed.state === 'running' ? indexed.resumes : 0;
     const hasStarted = state !== 'waiting' && state !== 'delayed';

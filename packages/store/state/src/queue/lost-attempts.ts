@@ -2,7 +2,7 @@
  * The part of the job dispatcher that ends the attempts which their workers will not end: those of a worker whose lease has
  * ended (BullMQ calls them stalled jobs), and those that have timed out. See JOBS.md, "Worker crashes".
  */
-import { needsStartReport, VALUE_BYTES_MAX, WORKER_CONCURRENCY_MAX } from '@kvd/store-protocol';
+import { VALUE_BYTES_MAX, WORKER_CONCURRENCY_MAX } from '@kvd/store-protocol';
 import { compareText } from '../kv/compare-text.js';
 import { afterCrash, UNCONFIRMED_LOSS } from './crashes.js';
 import type { GroupAdmitter } from './group-admitter.js';
@@ -73,8 +73,10 @@ export class LostAttempts {
       record === null ? { isCurrent: defersStartReports, sharesProcess: false } : parseWorker(record);
     const started = new Set(jobs.filter((job) => hasStarted(worker, job)));
     // Rule J7: these jobs need not wait for a start report, so their handlers may have started all the same.
+    const needsReport = ({ id }: RunningJob): boolean =>
+      queue.needsStartReport(id, optionsOf(draft, queue, id).attempts);
     const unconfirmed = new Set(
-      isCurrent ? jobs.filter((job) => !started.has(job) && !this.needsReport(draft, queue, job)) : [],
+      isCurrent ? jobs.filter((job) => !started.has(job) && !needsReport(job)) : [],
     );
     const ranSeveral = started.size + unconfirmed.size > 1;
     for (const job of jobs) {
@@ -89,15 +91,6 @@ export class LostAttempts {
     if (worker.jobs.size > 0) return;
     if (isOffline) draft.delete(keyIn(queue, `offline/${name}`));
     if (startedThrough !== null) draft.delete(keyIn(queue, `started/${name}`));
-  }
-
-  private needsReport(draft: RevisionDraft, queue: QueueIndex, { id }: RunningJob): boolean {
-    const hasLostWorker = queue.extras.get(id).crashes !== null;
-    return needsStartReport(
-      hasLostWorker,
-      queue.extras.countedAttempt(id),
-      optionsOf(draft, queue, id).attempts,
-    );
   }
 
   /** Records that the job's worker was lost during an attempt. `isShared`: other jobs may have caused that. */

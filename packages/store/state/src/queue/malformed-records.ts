@@ -8,13 +8,7 @@
  * delayed jobs), REST is a position in the queue and the value is the job's id. The kinds `failed`, `done`, `error`,
  * `notes` and `step` hold a user's data, and so may be large.
  */
-import {
-  JOB_ATTEMPTS_MAX,
-  JOB_DELAY_MS_MAX,
-  JOB_PRIORITY_MAX,
-  JOB_STEPS_MAX,
-  QUEUE_RECORD_BYTES_MAX,
-} from '@kvd/store-protocol';
+import { isInRangeOf, JOB_STEPS_MAX, QUEUE_RECORD_BYTES_MAX } from '@kvd/store-protocol';
 import { keyText } from '@kvd/storage';
 import { isId, isQueueName, isScheduleId, type QueueKey, parseStepKey } from './queue-keys.js';
 import { parseSchedule, type ScheduledJobOptions } from './records.js';
@@ -92,19 +86,7 @@ export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
 }
 
 /** True if these options would be valid for `enqueue`. */
-export function areInRange({
-  attempts,
-  priority,
-  backoffMs,
-  attemptTimeoutMs,
-  keepMs,
-  maxBackoffMs,
-}: ScheduledJobOptions): boolean {
-  const isDuration = (ms: number): boolean => ms >= 0 && ms <= JOB_DELAY_MS_MAX;
-  const hasAttempts = attempts >= 1 && attempts <= JOB_ATTEMPTS_MAX;
-  return (
-    hasAttempts &&
-    Math.abs(priority) <= JOB_PRIORITY_MAX &&
-    [backoffMs, attemptTimeoutMs, keepMs, maxBackoffMs ?? 0].every(isDuration)
-  );
+function areInRange(options: ScheduledJobOptions): boolean {
+  const names = ['attempts', 'priority', 'backoffMs', 'attemptTimeoutMs', 'keepMs', 'maxBackoffMs'] as const;
+  return names.every((name) => isInRangeOf(name, options[name] ?? 0));
 }

@@ -16,6 +16,7 @@
 import {
   CANCEL_REQUEST,
   DEFAULT_QUEUE_CONCURRENCY,
+  needsStartReport,
   type QueueConcurrency,
   type QueueLimit,
   type WaitRecord,
@@ -26,7 +27,10 @@ import { compareText } from '../kv/compare-text.js';
 import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../kv/kv-record.js';
 import {
   type BlockedJob,
+  type DelayedJob,
   type DoneJob,
+  dueMsOf,
+  isDue,
   NEVER_MS,
   type FailedJob,
   type IndexedJob,
@@ -82,8 +86,10 @@ export interface Assignment {
   readonly worker: string;
 }
 
+type TimedJob = RunningJob | SuspendedJob | FailedJob;
+
 /** A time of a schedule. */
-interface ScheduleEntry {
+export interface ScheduleEntry {
   readonly scheduleId: string;
   readonly atMs: number;
 }
@@ -219,35 +225,41 @@ export class QueueIndex {
   }
 
   /** The attempts that have timed out. One whose handler may not have started is left to its worker's lease. */
-  *timedOutAttempts(wallMs: number): Generator<RunningJob> {
-    for (const job of this.rules.enforcesDeadlines ? this.timedAttempts : []) {
-      if ((job.untilMs as number) > wallMs) return;
-      if (hasStarted(this.workers.get(job.worker) as Worker, job)) yield job;
-    }
+  timedOutAttempts(wallMs: number): IteratorObject<RunningJob> {
+    return this.pastDeadline(this.timedAttempts, wallMs).filter((job) =>
+      hasStarted(this.workers.get(job.worker) as Worker, job),
+    );
   }
 
-  /** The failed jobs whose retention has ended. */
-  *expiredFailures(wallMs: number): Generator<FailedJob> {
-    for (const job of this.rules.enforcesDeadlines ? this.expiringFailures : []) {
-      if ((job.untilMs as number) > wallMs) return;
-      yield job;
-    }
+  /** The delayed jobs that may start. */
+  dueDelayedJobs(wallMs: number): Generator<DelayedJob> {
+    return this.pending.delayed.takeWhile((job) => isDue(job, wallMs));
+  }
+
+  /** The done jobs whose retention has ended, and then the failed ones. */
+  *expiredJobs(wallMs: number): Generator<DoneJob | FailedJob> {
+    yield* this.done.inOrder.takeWhile((job) => isDue(job, wallMs));
+    yield* this.pastDeadline(this.expiringFailures, wallMs);
   }
 
   /** The suspended jobs that resume now, although no wait has ended. */
-  *dueSuspensions(wallMs: number): Generator<SuspendedJob> {
-    for (const job of this.rules.enforcesDeadlines ? this.timedSuspensions : []) {
-      if ((job.untilMs as number) > wallMs) return;
-      yield job;
-    }
+  dueSuspensions(wallMs: number): Generator<SuspendedJob> {
+    return this.pastDeadline(this.timedSuspensions, wallMs);
   }
 
-  /** The first deadline of an attempt, of a suspension and of a failed job, if there are such. */
-  get deadlinesMs(): readonly number[] {
-    if (!this.rules.enforcesDeadlines) return [];
-    return [this.timedAttempts.first, this.timedSuspensions.first, this.expiringFailures.first].flatMap(
-      (job) => job?.untilMs ?? [],
-    );
+  private pastDeadline<Job extends TimedJob>(jobs: SortedSet<Job>, wallMs: number): Generator<Job> {
+    return jobs.takeWhile(({ untilMs }) => this.rules.enforcesDeadlines && (untilMs as number) <= wallMs);
+  }
+
+  /** The wall-clock time of the first timer of each kind: delays, retention, schedules, waits and deadlines. */
+  get timersMs(): number[] {
+    const timed = [this.timedAttempts.first, this.timedSuspensions.first, this.expiringFailures.first];
+    return [
+      ...[this.pending.delayed.first, this.done.inOrder.first].map((job) => job && dueMsOf(job)),
+      this.nextRuns.first?.atMs,
+      this.waits.due.first?.dueMs,
+      ...(this.rules.enforcesDeadlines ? timed.map((job) => job?.untilMs) : []),
+    ].flatMap((ms) => ms ?? []);
   }
 
   get hasDeadlines(): boolean {
@@ -257,6 +269,11 @@ export class QueueIndex {
   /** A blocked job whose group has a free slot. */
   get nextToAdmit(): BlockedJob | undefined {
     return this.groups.size === 0 ? undefined : this.groups.nextToAdmit(this.concurrency.perGroup);
+  }
+
+  /** Rule J7. `attempts` is the job's option. */
+  needsStartReport(id: string, attempts: number): boolean {
+    return needsStartReport(this.extras.get(id).crashes !== null, this.extras.countedAttempt(id), attempts);
   }
 
   /** True if the job is suspected of crashing workers, so its current or next attempt has to run alone (crashes.ts). */
@@ -511,7 +528,7 @@ export class QueueIndex {
   /** A worker that runs an isolated job gets no other, so its availability may have changed. */
   private onIsolationChanged(id: string): void {
     const job = this.running.get(id);
-    if (job !== undefined) this.workers.refresh(job.worker);
+    if (job !== undefined) this.workers.update(job.worker, {});
   }
 
   private updateSchedule(scheduleId: string, schedule: ScheduleRecord | null): void {
@@ -534,6 +551,6 @@ function parseValue<T>(record: KvRecord | null, parse: (value: Uint8Array) => T)
   return record === null ? null : parse(valueOf(record));
 }
 
-function byDeadline<Job extends RunningJob | SuspendedJob | FailedJob>(a: Job, b: Job): number {
+function byDeadline(a: TimedJob, b: TimedJob): number {
   return (a.untilMs as number) - (b.untilMs as number) || compareText(a.id, b.id);
 }

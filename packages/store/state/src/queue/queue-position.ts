@@ -9,6 +9,7 @@
  * In ASCII, `+` sorts before the digits and `:` after them. A positive priority is written as 999999 minus the
  * priority, so that higher priorities sort first.
  */
+import { sortableDigits } from '@kvd/store-protocol';
 
 export interface QueuePosition {
   /**
@@ -24,7 +25,6 @@ export interface QueuePosition {
 const POSITION = /^(?:([+:])(\d{6})-)?(\d{16})$/;
 const RANK_DIGITS = 6;
 const RANKS_PER_SIGN = 10 ** RANK_DIGITS;
-const NUMBER_DIGITS = 16;
 
 /** Returns null if the text is not a position. */
 export function parsePosition(text: string): QueuePosition | null {
@@ -43,15 +43,10 @@ export function positionOf(sequence: number, priority = 0): QueuePosition {
 
 /** The inverse of `parsePosition()`. */
 export function formatPosition({ rank, sequence }: QueuePosition): string {
-  if (rank === 0) return formatKeyNumber(sequence);
+  if (rank === 0) return sortableDigits(sequence);
   const sign = rank < 0 ? '+' : ':';
   const rankDigits = String(rank < 0 ? rank + RANKS_PER_SIGN : rank - 1).padStart(RANK_DIGITS, '0');
-  return `${sign}${rankDigits}-${formatKeyNumber(sequence)}`;
-}
-
-/** Pads a sequence number or a time with zeros, so that keys sort numerically. */
-export function formatKeyNumber(number: bigint | number): string {
-  return String(number).padStart(NUMBER_DIGITS, '0');
+  return `${sign}${rankDigits}-${sortableDigits(sequence)}`;
 }
 
 export function comparePositions(a: QueuePosition, b: QueuePosition): number {

@@ -3,7 +3,7 @@ import type { QueueSummary, Revision } from '@kvd/store-protocol';
 import type { StateModel } from '../apply/state-model.js';
 import { authorshipOf, modRevisionOf, valueOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue, stateKeyOf } from './indexed-job.js';
-import type { JobOutcomeCounts } from './job-outcomes.js';
+import { type JobOutcomeCounts, noOutcomes } from './job-outcomes.js';
 import { parseJobOptions } from './job-record.js';
 import { QueueIndex } from './queue-index.js';
 import { keyIn } from './queue-keys.js';
@@ -22,15 +22,6 @@ export interface QueueStatistics {
   readonly overdueSinceMs: number | null;
 }
 
-const NO_OUTCOMES: JobOutcomeCounts = {
-  completed: 0,
-  failed: 0,
-  canceled: 0,
-  failedAttempts: 0,
-  postponed: 0,
-  lastFailure: 0,
-};
-
 /** Includes the queues that have no keys left, as long as their outcomes are remembered. */
 export function queueStatistics({ queues: table, keySpace }: StateModel, wallMs: number): QueueStatistics[] {
   const { byQueue } = table.outcomes;
@@ -44,7 +35,7 @@ export function queueStatistics({ queues: table, keySpace }: StateModel, wallMs:
     return {
       name,
       jobs: { ...jobs, canceled: queue.canceledCount },
-      outcomes: { ...(byQueue.get(queue.name) ?? NO_OUTCOMES) },
+      outcomes: { ...(byQueue.get(queue.name) ?? noOutcomes()) },
       isPaused: queue.isPaused,
       oldestReady: oldest?.revision ?? null,
       oldestReadyMs: () => {

@@ -79,11 +79,8 @@ export class QueueTable {
   }
 
   /** The keys of steps, waits and signals with from <= key < to that no index has. An erasure must delete them too. */
-  *malformedSubkeysIn(from: string, to: string): Iterable<string> {
-    for (const key of this.malformedSubkeys.skipWhile((each) => each < from)) {
-      if (key >= to) return;
-      yield key;
-    }
+  malformedSubkeysIn(from: string, to: string): Iterable<string> {
+    return this.malformedSubkeys.range((key) => (key < from ? -1 : Number(key >= to)));
   }
 
   /** Sets the rules that reads and timers need before the first slot is applied. The index stays as it was loaded. */

@@ -10,9 +10,8 @@
 import { QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/store-protocol';
 import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/store-service';
 import { type KvRecord, valueLengthOf } from '../kv/kv-record.js';
-import { dueMsOf, isDue } from './indexed-job.js';
 import { hasOnlyV5DelayedJob } from './earlier-versions/delayed-job-v5.js';
-import type { QueueIndex } from './queue-index.js';
+import type { QueueIndex, ScheduleEntry } from './queue-index.js';
 import { fromKeyString, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';
 import { isPlannedAhead } from './schedule-rewind.js';
@@ -36,12 +35,6 @@ const BYTES_PER_COST_UNIT = 1_024;
  * skipped, the queue's schedules are left out of one round. That bounds the average cost of a round.
  */
 const SKIPPED_SCHEDULES_PER_ROUND = 1_000;
-
-/** A schedule, and its stored `nextMs`. */
-interface NextRun {
-  readonly id: string;
-  readonly atMs: number;
-}
 
 interface ScheduleScan {
   readonly schedules: readonly DueSchedule[];
@@ -101,7 +94,7 @@ export class QueueTimers {
       const moveCount = hasOnlyV5DelayedJob(queue, keys) ? 0 : countDueMoves(queue, now);
       const isScanDue = this.round >= (this.nextScanRound.get(queue) ?? 0);
       const dueSchedules = isScanDue
-        ? findDueSchedules(queue, schedulesToServe(queue, now.wallMs, rewinds), keys, isWanted)
+        ? findDueSchedules(queue, schedulesToServe(queue, now.wallMs), keys, isWanted)
         : NOT_SCANNED;
       const roundsLeftOut = Math.floor(dueSchedules.skipped / SKIPPED_SCHEDULES_PER_ROUND);
       if (roundsLeftOut > 0) this.nextScanRound.set(queue, this.round + 1 + roundsLeftOut);
@@ -128,76 +121,53 @@ export class QueueTimers {
 
 /** Returns the wall-clock time of the queue's next work: 0 if it has work now, and infinity if it has none. */
 function earliestWorkMs(queue: QueueIndex): number {
-  const { pending, done, nextRuns, workers, waits } = queue;
-  if (
-    workers.lost.size > 0 ||
-    waits.hasWorkNow ||
-    (queue.nextAssignment ?? queue.nextResumption ?? queue.nextToAdmit) !== undefined
-  )
-    return 0;
-  let earliestMs = Math.min(
-    nextRuns.first?.atMs ?? Number.POSITIVE_INFINITY,
-    waits.due.first?.dueMs ?? Number.POSITIVE_INFINITY,
-    ...queue.deadlinesMs,
-  );
-  for (const job of [pending.delayed.first, done.inOrder.first]) {
-    if (job !== undefined) earliestMs = Math.min(earliestMs, dueMsOf(job));
-  }
-  return earliestMs;
+  const hasWorkNow =
+    queue.workers.lost.size > 0 ||
+    queue.waits.hasWorkNow ||
+    (queue.nextAssignment ?? queue.nextResumption ?? queue.nextToAdmit) !== undefined;
+  return hasWorkNow ? 0 : Math.min(...queue.timersMs);
 }
 
 /** Estimates how many jobs can be moved now. Stops counting once the queue is known to be heavy. */
 function countDueMoves(queue: QueueIndex, now: ClockReading): number {
-  const { pending, done, workers, waits } = queue;
+  const { workers, waits } = queue;
   const { wallMs } = now;
   let moveCount = workers.lost.size + waits.orphans.size + waits.abandoned.size;
   // Only a revision that has exhausted its budget leaves jobs to admit, so there may be many.
   if (queue.nextToAdmit !== undefined) moveCount += LIGHT_COST_MAX + 1;
-  for (const { dueMs } of waits.due) {
-    if (dueMs > wallMs || moveCount > LIGHT_COST_MAX) break;
-    moveCount += 1;
-  }
   if ((remainingJobStarts(queue, now) > 0 ? queue.nextAssignment : queue.nextResumption) !== undefined)
     moveCount += 1;
-  for (const jobs of [pending.delayed, done.inOrder]) {
-    for (const job of jobs) {
-      if (!isDue(job, wallMs) || moveCount > LIGHT_COST_MAX) break;
-      moveCount += 1;
-    }
-  }
   for (const jobs of [
+    waits.due.takeWhile(({ dueMs }) => dueMs <= wallMs),
+    queue.dueDelayedJobs(wallMs),
     queue.timedOutAttempts(wallMs),
     queue.dueSuspensions(wallMs),
-    queue.expiredFailures(wallMs),
+    queue.expiredJobs(wallMs),
   ])
     while (moveCount <= LIGHT_COST_MAX && jobs.next().done !== true) moveCount += 1;
   return moveCount;
 }
 
 /** The due schedules, oldest first, and then those to plan again. A new schedule has the run time 0, and so is due. */
-function* schedulesToServe(queue: QueueIndex, wallMs: number, rewinds: boolean): Generator<NextRun> {
-  for (const { scheduleId: id, atMs } of queue.nextRuns) {
-    if (atMs > wallMs) break;
-    yield { id, atMs };
-  }
-  for (const { scheduleId: id, atMs: plannedMs } of queue.plannings) {
-    if (!rewinds || !isPlannedAhead(plannedMs, wallMs)) break;
-    const atMs = queue.schedules.get(id)?.nextMs ?? 0;
-    if (atMs > wallMs) yield { id, atMs };
+function* schedulesToServe(queue: QueueIndex, wallMs: number): Generator<ScheduleEntry> {
+  yield* queue.nextRuns.takeWhile(({ atMs }) => atMs <= wallMs);
+  for (const { scheduleId } of queue.plannings.takeWhile(({ atMs }) => isPlannedAhead(atMs, wallMs))) {
+    const atMs = queue.schedules.get(scheduleId)?.nextMs ?? 0;
+    if (atMs > wallMs) yield { scheduleId, atMs };
   }
 }
 
 /** Returns the schedules that this round has room for, and their cost. */
 function findDueSchedules(
   queue: QueueIndex,
-  runs: Iterable<NextRun>,
+  runs: Iterable<ScheduleEntry>,
   keys: KeyReader,
   isWanted: ScheduleFilter,
 ): ScheduleScan {
   const schedules: DueSchedule[] = [];
   let cost = 0;
   let scanned = 0;
-  for (const { id, atMs } of runs) {
+  for (const { scheduleId: id, atMs } of runs) {
     scanned += 1;
     const record = queue.schedules.get(id);
     if (record === undefined || !isScheduleId(id)) continue;

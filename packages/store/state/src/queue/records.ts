@@ -35,7 +35,6 @@ import {
   WORKER_CONCURRENCY_MAX,
 } from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
-import { FieldScanner } from './field-scanner.js';
 import type { DoneJob, FailedJob, GroupMember, RunningJob, SuspendedJob, Suspension } from './indexed-job.js';
 import type { PendingKey } from './job-lists.js';
 import { isLabel, toKeyString } from './queue-keys.js';
@@ -74,9 +73,8 @@ const TIME_AND_POSITION = /^(\d{16})-(.+)$/;
 const FIRST_POSITION: QueuePosition = { rank: 0, sequence: 0n };
 /** The three time fields at the beginning of `done/ID` fit in this many bytes. */
 const DONE_HEAD_BYTES = 96;
+const DONE_HEAD = /^\{"untilMs":(\d{1,16}),"keepMs":(\d{1,16}),"endMs":(\d{1,16})/;
 export const RESULT_FIELD = ',"result":';
-/** The maximum number of digits in each of those fields. */
-const TIME_DIGITS_MAX = 16;
 /** Enough for the last field of a job that release 0.3.0 wrote. */
 const OLD_JOB_TAIL_BYTES = 32;
 
@@ -185,21 +183,12 @@ function positionIn({ order, place }: Fields): QueuePosition | null {
  * result that follows them may be large, and is not read.
  */
 export function parseDone(id: string, value: Uint8Array): DoneJob | null {
-  const head = new FieldScanner(asBuffer(value).toString('latin1', 0, DONE_HEAD_BYTES));
-  const untilMs = head.digitsAfter('{"untilMs":', TIME_DIGITS_MAX);
-  const keepMs = head.digitsAfter(',"keepMs":', TIME_DIGITS_MAX);
-  const endMs = head.digitsAfter(',"endMs":', TIME_DIGITS_MAX);
-  if (untilMs === null || keepMs === null || endMs === null) return null;
+  const [head, untilMs, keepMs, endMs] =
+    DONE_HEAD.exec(asBuffer(value).toString('latin1', 0, DONE_HEAD_BYTES)) ?? [];
+  if (head === undefined) return null;
   // The job is retained until `untilMs`, but its id rejects duplicates only for `keepMs` after it ended.
   const reusableFromMs = keepMs === '0' ? 0 : Number(endMs) + Number(keepMs);
-  return { state: 'done', id, untilMs: Number(untilMs), reusableFromMs };
-}
-
-/** For how long `done/ID` reserves the job's id, or NaN if the record is malformed. */
-export function keepMsOfDone(value: Uint8Array): number {
-  const head = new FieldScanner(asBuffer(value).toString('latin1', 0, DONE_HEAD_BYTES));
-  head.digitsAfter('{"untilMs":', TIME_DIGITS_MAX);
-  return Number(head.digitsAfter(',"keepMs":', TIME_DIGITS_MAX) ?? Number.NaN);
+  return { state: 'done', id, untilMs: Number(untilMs), keepMs: Number(keepMs), reusableFromMs };
 }
 
 /** Cuts the result, which comes last, out of `done/ID` without parsing it. Returns undefined if there is none. */
@@ -223,11 +212,7 @@ export function headOfStep(value: Uint8Array): Buffer {
 
 /** True if the last field of `job/ID` is `backoffMs`, as in the jobs of release 0.3.0. Later releases add `addedMs`. */
 export function isJobOfOldRelease(job: Uint8Array): boolean {
-  const tail = asBuffer(job).subarray(-OLD_JOB_TAIL_BYTES).toString('latin1');
-  const start = tail.lastIndexOf('"backoffMs":');
-  if (start < 0) return false;
-  const field = new FieldScanner(tail.slice(start));
-  return field.digitsAfter('"backoffMs":') !== null && field.rest === '}';
+  return /"backoffMs":\d+\}$/.test(asBuffer(job).subarray(-OLD_JOB_TAIL_BYTES).toString('latin1'));
 }
 
 /** Parses a decimal number, as stored in `tries/ID` and `started/WORKER`. Anything else counts as 0. */

@@ -47,11 +47,16 @@ export class RevisionDraft {
 
   /** Returns the key's value after these changes, or null if it does not exist or is larger than `bytesMax`. */
   valueOf(key: string, bytesMax: number): Uint8Array | null {
+    const record = this.peek(key);
+    return record === null || valueLengthOf(record) > bytesMax
+      ? null
+      : valueOf(this.recordOf(key) as KvRecord);
+  }
+
+  /** Like `recordOf()`, but does not read a large value from disk. */
+  private peek(key: string): KvRecord | null {
     const change = this.changes.get(key);
-    // `peek()` gives the size without reading a large value from disk. `lookup()` then reads the value.
-    const stored = change === undefined ? this.keySpace.peek(key) : change.after;
-    if (stored === null || valueLengthOf(stored) > bytesMax) return null;
-    return valueOf(change?.after ?? (this.keySpace.lookup(key) as KvRecord));
+    return change === undefined ? this.keySpace.peek(key) : change.after;
   }
 
   /** The key's record after these changes, with its value, or null if it does not exist. */
@@ -69,8 +74,7 @@ export class RevisionDraft {
 
   /** The lease of the key after these changes, or 0 if it has none or does not exist. */
   leaseOf(key: string): number {
-    const change = this.changes.get(key);
-    const record = change === undefined ? this.keySpace.peek(key) : change.after;
+    const record = this.peek(key);
     return record === null ? 0 : leaseOf(record);
   }
 
@@ -80,8 +84,7 @@ export class RevisionDraft {
   }
 
   has(key: string): boolean {
-    const change = this.changes.get(key);
-    return (change === undefined ? this.keySpace.peek(key) : change.after) !== null;
+    return this.peek(key) !== null;
   }
 
   put(key: string, value: string | Uint8Array, lease = 0): void {

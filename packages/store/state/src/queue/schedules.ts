@@ -16,7 +16,6 @@
 import {
   canonicalJson,
   type Enqueue,
-  JOB_DATA_BYTES_MAX,
   joinJsonMembers,
   jsonMembers,
   op,
@@ -100,14 +99,6 @@ export function scheduledRunOf(
     data: dataRecord === null ? 0 : accountOf(dataRecord),
   };
   return { job: addsJob ? job : null, accounts, advance };
-}
-
-/**
- * True if the job's record would exceed the value size limit. That happens only if a client wrote the data key
- * directly.
- */
-export function isTooLarge({ data }: Enqueue): boolean {
-  return data.length > JOB_DATA_BYTES_MAX;
 }
 
 /**

@@ -20,9 +20,7 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
 
   get(key: Key): Item | undefined {
     if (this.isAfterAll(key)) return undefined;
-    const isBefore = (item: Item): boolean => this.compare(item, key) < 0;
-    const chunk = this.chunks[this.chunkIndex(isBefore)];
-    const item = chunk?.[partitionPoint(chunk, isBefore)];
+    const item = this.firstAfter((each) => this.compare(each, key) < 0);
     return item !== undefined && this.compare(item, key) === 0 ? item : undefined;
   }
 
@@ -85,6 +83,22 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
       const chunk = this.chunks[chunkIndex] as readonly Item[];
       const start = chunkIndex === first ? partitionPoint(chunk, isBefore) : 0;
       for (let index = start; index < chunk.length; index += 1) yield chunk[index] as Item;
+    }
+  }
+
+  /** Yields the items that `skipWhile()` would skip. The set must not change during the iteration. */
+  *takeWhile(isBefore: (item: Item) => boolean): Generator<Item> {
+    for (const item of this) {
+      if (!isBefore(item)) return;
+      yield item;
+    }
+  }
+
+  /** Yields the items for which `locate` returns 0. It must be negative for all earlier ones, and positive for all later ones. */
+  *range(locate: (item: Item) => number): Generator<Item> {
+    for (const item of this.skipWhile((each) => locate(each) < 0)) {
+      if (locate(item) > 0) return;
+      yield item;
     }
   }
 

@@ -6,7 +6,6 @@
  * Why poison jobs are still found: if a worker is lost before the report, the job is marked as having lost a worker.
  * Why no innocent job fails: the replica never reports a job that waits for its worker's own report.
  */
-import { needsStartReport } from '@kvd/store-protocol';
 import type { StateModel } from '../apply/state-model.js';
 import { valueOf } from '../kv/kv-record.js';
 import { parseJobOptions } from './job-record.js';
@@ -33,8 +32,7 @@ export function unreportedStartOf(
   for (const { id, claim } of received) {
     const record = model.keySpace.lookup(keyIn(queue, `job/${id}`));
     const { attempts } = parseJobOptions(record && valueOf(record));
-    if (needsStartReport(queue.extras.get(id).crashes !== null, queue.extras.countedAttempt(id), attempts))
-      firstHeldBack = Math.min(firstHeldBack, claim);
+    if (queue.needsStartReport(id, attempts)) firstHeldBack = Math.min(firstHeldBack, claim);
   }
   const claims = received.map(({ claim }) => claim).filter((claim) => claim < firstHeldBack);
   return claims.length === 0 ? null : claims.reduce((a, b) => Math.max(a, b));

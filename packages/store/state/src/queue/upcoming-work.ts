@@ -1,5 +1,5 @@
 /** What the queues will do next without any new request. A manual clock uses this to decide when and how far to move. */
-import { dueMsOf, NEVER_MS } from './indexed-job.js';
+import { NEVER_MS } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
 import { windowEndsMs } from './rate-limit.js';
 
@@ -29,14 +29,6 @@ export function* busyWorkersOf(queue: QueueIndex): Generator<BusyWorker> {
 
 /** The wall-clock time of the queue's first timer of each kind: delays, timeouts, retention, schedules, waits and the rate limit. */
 export function timersOf(queue: QueueIndex): number[] {
-  const { pending, done, nextRuns, waits } = queue;
-  const jobTimes = [pending.delayed.first, done.inOrder.first].map((job) => job && dueMsOf(job));
   const limitTimes = queue.nextAssignment === undefined ? [] : windowEndsMs(queue);
-  return [
-    ...jobTimes,
-    nextRuns.first?.atMs,
-    waits.due.first?.dueMs,
-    ...queue.deadlinesMs,
-    ...limitTimes,
-  ].filter((ms): ms is number => ms !== undefined && ms !== NEVER_MS);
+  return [...queue.timersMs, ...limitTimes].filter((ms) => ms !== NEVER_MS);
 }

@@ -7,7 +7,9 @@ import {
   GENERATION_RECORD,
   JOB_SIGNALS_MAX,
   JOB_WAITS_MAX,
+  linkValue,
   type MoveWait,
+  reopenedWaitValue,
   SIGNAL_NUMBER_LIMIT,
   type SignalJob,
   signalKey,
@@ -17,9 +19,7 @@ import {
   waitWithoutValue,
   type WithdrawWait,
 } from '@kvd/store-protocol';
-import { asBuffer } from '@kvd/storage';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
-import { valueOf } from '../kv/kv-record.js';
 import {
   type BranchJobs,
   type JobBranch,
@@ -39,11 +39,11 @@ import { asNonNegativeInteger } from './records.js';
 import {
   type EndedWait,
   isSignalNumber,
+  jobNameOf,
   type JobRef,
   type ParentLink,
   parseWithdrawnWait,
   pendingWaitValue,
-  reopenedWaitValue,
   signalValue,
   timesIn,
   withdrawnWaitValue,
@@ -129,7 +129,7 @@ export class WaitOperations {
     if (refusal !== null) return refusal;
     const { wallMs, queues } = this.context;
     const key = waitKey(target.id, toKeyString(wait.name));
-    const stored = queues.rules.withdrawsWaits ? this.storedValueOf(target.prefix + key) : null;
+    const stored = queues.rules.withdrawsWaits ? this.jobs.storedValueOf(target.prefix + key) : null;
     const times = (stored && parseWithdrawnWait(stored)) ?? {
       sinceMs: this.jobs.eventMs(target),
       untilMs: timeoutMs === null ? null : wallMs + timeoutMs,
@@ -181,7 +181,7 @@ export class WaitOperations {
       );
     this.jobs.inBranch(parent).pendingWaits += 1;
     this.adder.keepForNewJob(child, `${child.prefix}parent/${child.id}`);
-    const link = Buffer.from(JSON.stringify({ queue, id, name }));
+    const link = Buffer.from(linkValue({ queue, id }, name));
     return (
       this.jobs.write(child, [[`parent/${child.id}`, link]]) ??
       this.jobs.write(parent, [[key, pendingWaitValue(condition)]]) ??
@@ -191,15 +191,15 @@ export class WaitOperations {
 
   private identityOf({ id, prefix, jobKey }: Target, { wait }: CallJob): ChildIdentity | undefined {
     if (!this.context.queues.rules.derivesChildIdentity) return undefined;
-    const generation = this.storedValueOf(prefix + waitKey(id, GENERATION_RECORD));
-    return childIdentityOf(wait, this.storedValueOf(jobKey), generation);
+    const generation = this.jobs.storedValueOf(prefix + waitKey(id, GENERATION_RECORD));
+    return childIdentityOf(wait, this.jobs.storedValueOf(jobKey), generation);
   }
 
   /** Rule J19: the children that the job adds from now on get other keys than those that it has forgotten. */
   private beginGeneration({ id, prefix }: Target): ErrorResult | null {
     const key = prefix + waitKey(id, GENERATION_RECORD);
     if (!this.context.queues.rules.derivesChildIdentity || this.branch.hasChanged(key)) return null;
-    return this.branch.putOrDelete(key, nextGenerationValue(this.storedValueOf(key)));
+    return this.branch.putOrDelete(key, nextGenerationValue(this.jobs.storedValueOf(key)));
   }
 
   /**
@@ -229,7 +229,7 @@ export class WaitOperations {
       target.jobKey !== parent.jobKey &&
       !this.branch.hasChanged(target.jobKey) &&
       !this.branch.isDeletedByRange(target.jobKey) &&
-      isSameCall(this.storedValueOf(target.jobKey));
+      isSameCall(this.jobs.storedValueOf(target.jobKey));
     const job = target.queue?.findJob(child.id);
     if (!isSame || job === undefined || target.queue?.waits.linkOf(child.id) !== endedLink) return null;
     const adopted = { type: 'enqueued', id, added: true } as const;
@@ -307,7 +307,7 @@ export class WaitOperations {
     const ended = target.queue?.waits.getEnded(item);
     const indexed = ended ?? target.queue?.waits.getPending(item);
     if (!mayChange || indexed === undefined) return { type: 'wait-withdrawn', withdrawn: false };
-    const record = this.storedValueOf(target.prefix + key) as Buffer;
+    const record = this.jobs.storedValueOf(target.prefix + key) as Buffer;
     const fields = waitWithoutValue(record);
     const isChild =
       indexed.child !== null || Boolean(ended?.childOutcome) || fields['outcome'] === 'duplicate';
@@ -324,7 +324,10 @@ export class WaitOperations {
     const isByFrom = isFailed || (ended?.isReopened === true && !ended.keepsChild);
     const keepsChild = link?.outcome === 'failed' && !isByFrom;
     if (ended?.child && (ended.childOutcome === 'failed' || link))
-      change = [key, reopenedWaitValue(ended.child, this.jobs.eventMs(target), keepsChild)];
+      change = [
+        key,
+        Buffer.from(reopenedWaitValue(jobNameOf(ended.child), this.jobs.eventMs(target), keepsChild)),
+      ];
     const hasSignal = signal !== null && ended !== undefined && fields['outcome'] === 'signal';
     const mayReplaceChild = isChild && !keepsChild && (isFailed || fields['outcome'] === 'failed');
     return (
@@ -345,7 +348,7 @@ export class WaitOperations {
     const ended = target.queue?.waits.getEnded(item);
     const mayChange = this.jobs.isHeld(target, wait.claim) && !this.branch.hasChanged(target.prefix + key);
     if (!mayChange || ended === undefined || this.movedBytes >= VALUE_BYTES_MAX) return NOT_MOVED;
-    const record = this.storedValueOf(target.prefix + key) as Buffer;
+    const record = this.jobs.storedValueOf(target.prefix + key) as Buffer;
     this.movedBytes += record.length;
     const job = this.jobs.inBranch(target);
     const sequence = nextSequence(target.queue, target.id, this.branch.revision, job.endedWaits);
@@ -371,10 +374,5 @@ export class WaitOperations {
       : null;
     const key = former === null || this.branch.exists(former) ? this.newSignalKey(target, name) : former;
     return this.putSignal(target, key, signalValue(sentMs, data));
-  }
-
-  private storedValueOf(key: string): Buffer | null {
-    const record = this.branch.storedRecordOf(key);
-    return record && asBuffer(valueOf(record));
   }
 }

@@ -5,6 +5,7 @@
 import {
   CANCEL_REQUEST,
   endRevisionOf,
+  type JobName,
   jsonDepth,
   QUEUE_RECORD_BYTES_MAX,
   SIGNAL_NAME_BYTES_MAX,
@@ -16,7 +17,6 @@ import {
   waitWithoutValue,
 } from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
-import { FieldScanner } from './field-scanner.js';
 import { fromKeyString, isId, isLabel, isQueueName, parseJobSubkey, toKeyString } from './queue-keys.js';
 import type { QueueRules } from './queue-rules.js';
 import { asNonNegativeInteger, parseJsonFields } from './records.js';
@@ -33,9 +33,7 @@ export interface JobItem {
 }
 
 /** What ends a wait. */
-export interface WaitCondition {
-  readonly sinceMs: number;
-  readonly untilMs: number | null;
+export interface WaitCondition extends WaitTimes {
   readonly signal: string | null;
   readonly child: JobRef | null;
 }
@@ -128,6 +126,7 @@ const MOVE_FIELDS = /^,(?:"before"|"endRevision":\d{1,16},"moveRevision"):\d{1,1
 const MOVE_FIELDS_BYTES = 64;
 const DATA_FIELD = ',"data":';
 const NAME_AND_NUMBER = /^(.+)\/(\d{16})$/s;
+const SIGNAL_HEAD = new RegExp(`^\\{"sentMs":(\\d{1,${TIME_DIGITS_MAX}})${DATA_FIELD}`);
 
 /** `rest` is the part of the key after `wait/`. */
 export function parseWaitKey(rest: string): JobItem | null {
@@ -142,7 +141,7 @@ export function parseWait(
   value: Uint8Array,
   revision: number,
 ): PendingWait | EndedWait | null {
-  if (headOf(value).digitsAfter('{"endMs":') !== null) {
+  if (/^\{"endMs":\d/.test(headOf(value))) {
     const ended = waitWithoutValue(value);
     const childOutcome = CHILD_OUTCOMES.find((outcome) => outcome === ended['outcome']) ?? null;
     return {
@@ -195,7 +194,7 @@ export function withdrawnWaitValue({ sinceMs, untilMs }: WaitTimes): Buffer {
 }
 
 export function parseWithdrawnWait(value: Uint8Array): WaitTimes | null {
-  if (value.length > QUEUE_RECORD_BYTES_MAX || !headOf(value).rest.startsWith(WITHDRAWN_HEAD)) return null;
+  if (value.length > QUEUE_RECORD_BYTES_MAX || !headOf(value).startsWith(WITHDRAWN_HEAD)) return null;
   return timesIn((parseJsonFields(value)['withdrawn'] ?? {}) as Record<string, unknown>);
 }
 
@@ -279,26 +278,12 @@ export function cancelRequestValue(
   );
 }
 
-/** The record of a call that a retry has reopened. It keeps only what leads to the child. */
-export function reopenedWaitValue(child: JobRef, endMs: number, keepsChild: boolean): Buffer {
-  const fields = fieldsOf({ sinceMs: endMs, untilMs: null, signal: null, child });
-  return Buffer.from(
-    JSON.stringify({
-      endMs,
-      outcome: 'failed',
-      reopened: true,
-      ...(keepsChild && { keepsChild }),
-      ...fields,
-    }),
-  );
-}
-
 function fieldsOf({ sinceMs, untilMs, signal, child }: WaitCondition): object {
   return {
     sinceMs,
     ...(untilMs !== null && { untilMs }),
     ...(signal !== null && { signal: fromKeyString(signal) }),
-    ...(child !== null && { child: { queue: fromKeyString(child.queue), id: fromKeyString(child.id) } }),
+    ...(child !== null && { child: jobNameOf(child) }),
   };
 }
 
@@ -317,9 +302,8 @@ export function parseSignalKey(rest: string, rules: QueueRules): Omit<Signal, 's
 
 /** Returns when the signal was sent. */
 export function parseSentMs(value: Uint8Array): number | null {
-  const head = headOf(value);
-  const digits = head.digitsAfter('{"sentMs":', TIME_DIGITS_MAX);
-  return digits !== null && head.rest.startsWith(DATA_FIELD) ? Number(digits) : null;
+  const [, digits] = SIGNAL_HEAD.exec(headOf(value)) ?? [];
+  return digits === undefined ? null : Number(digits);
 }
 
 export function signalValue(sentMs: number, data: Uint8Array): Buffer {
@@ -339,23 +323,19 @@ export function parseParent(value: Uint8Array, revision: number): ParentLink | n
   return job === null || name === null ? null : { ...job, name, outcome, revision };
 }
 
-/** The value of `parent/ID` once the parent's wait has ended. */
-export function endedLinkValue({ queue, id, name }: JobRef & JobItem, outcome: 'done' | 'failed'): string {
-  return JSON.stringify({
-    queue: fromKeyString(queue),
-    id: fromKeyString(id),
-    name: fromKeyString(name),
-    outcome,
-  });
-}
-
-function headOf(value: Uint8Array): FieldScanner {
-  return new FieldScanner(asBuffer(value).toString('latin1', 0, HEAD_BYTES));
+/** The rest of a value is a user's data, which may be large or invalid. */
+function headOf(value: Uint8Array): string {
+  return asBuffer(value).toString('latin1', 0, HEAD_BYTES);
 }
 
 function labelIn(field: unknown, bytesMax: number): string | null {
   const label = typeof field === 'string' ? toKeyString(field) : '';
   return isLabel(label, bytesMax) ? label : null;
+}
+
+/** The job as clients name it. */
+export function jobNameOf({ queue, id }: JobRef): JobName {
+  return { queue: fromKeyString(queue), id: fromKeyString(id) };
 }
 
 function jobRefIn(field: unknown): JobRef | null {

@@ -10,6 +10,8 @@ import {
   ERROR_CAUSE_BYTES_MAX,
   JOB_WAITS_MAX,
   jsonMembers,
+  linkValue,
+  PARENT_RECORD,
   parseRecordJson,
   signalKey,
   VALUE_BYTES_MAX,
@@ -20,14 +22,14 @@ import { cancelRequestAfter } from './cancel-request.js';
 import type { ChildLinks } from './child-links.js';
 import { type DoneJob, type FailedJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
-import { keyIn } from './queue-keys.js';
+import { fromKeyString, keyIn } from './queue-keys.js';
 import type { QueueRules } from './queue-rules.js';
 import { resultErrorOfDone, resultOfDone } from './records.js';
 import type { RevisionDraft } from './revision-draft.js';
 import {
   cancelRequestValue,
-  endedLinkValue,
   endedWaitValue,
+  jobNameOf,
   type PendingWait,
   signalDataOf,
   type WaitEnd,
@@ -153,8 +155,11 @@ export class WaitResolver {
     // Rule J15. A retry repeats a child that is done, and needs to know it only in order to take over its id.
     const isNeeded = outcome === 'failed' || (outcome === 'done' && !childQueue.isIdReusable(childId, endMs));
     const linkKey = keyIn(childQueue, `parent/${childId}`);
-    if (isNeeded && queue.rules.retainsChildren && queue.waits.isStructuredParent(wait.id))
-      draft.put(linkKey, endedLinkValue({ ...wait, queue: queue.name }, outcome));
+    if (isNeeded && queue.rules.retainsChildren && queue.waits.hasCallRecord(wait.id, PARENT_RECORD))
+      draft.put(
+        linkKey,
+        linkValue(jobNameOf({ queue: queue.name, id: wait.id }), fromKeyString(wait.name), outcome),
+      );
     else draft.delete(linkKey);
     if (end?.state !== 'failed' || !queue.rules.tracksCancelRequests) return ending;
     return { ...ending, canceledBy: childQueue.cancelerOf(childId) };

@@ -92,6 +92,7 @@ export class WorkerPool {
     return second;
   }
 
+  /** Must also be called when `isIsolated` may have changed for one of the worker's jobs. */
   update(name: string, status: Partial<WorkerStatus>): void {
     this.reindex(Object.assign(this.getOrAdd(name), status));
   }
@@ -106,11 +107,6 @@ export class WorkerPool {
     const worker = this.getOrAdd(job.worker);
     worker.jobs.delete(job.id);
     this.reindex(worker);
-  }
-
-  /** Must be called when `isIsolated` may have changed for one of the worker's jobs. */
-  refresh(name: string): void {
-    this.reindex(this.getOrAdd(name));
   }
 
   /** Updates `available` and `lost` after a change to the worker, and drops the worker if nothing is left of it. */

@@ -11,10 +11,6 @@ export class CallLog {
   readonly sharedNames = new Set<string>();
   private readonly outstandingByName = new Map<string, number>();
 
-  get length(): number {
-    return this.calls.length;
-  }
-
   get hasUnmatched(): boolean {
     return this.matched < this.calls.length;
   }
@@ -24,10 +20,6 @@ export class CallLog {
     const siblings = this.outstandingByName.get(name) ?? 0;
     this.outstandingByName.set(name, siblings + 1);
     if (siblings > 0) this.sharedNames.add(name);
-  }
-
-  add(call: Call): void {
-    this.calls.push(call);
   }
 
   onSettled({ name, failure, loss, isSleepOrSignal }: Call): void {

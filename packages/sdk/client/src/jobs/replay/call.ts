@@ -97,14 +97,9 @@ export abstract class Call {
     this.reject = reject;
   }
 
-  /** True if it was made on the job that `job.nonCancelable()` has passed to its function. */
-  get isInScope(): boolean {
-    return this.scope?.isNonCancelable === true;
-  }
-
   /** True if the handler has exempted it from a cancellation. */
   get isProtected(): boolean {
-    return this.isInScope;
+    return this.scope?.isNonCancelable === true;
   }
 
   /** True if no cancellation of the job reaches it, although a `race` or an `all` inside `job.nonCancelable()` may cancel it. */

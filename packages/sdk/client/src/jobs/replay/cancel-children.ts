@@ -2,9 +2,10 @@
 import {
   CANCEL_REQUEST,
   JOB_WAITS_MAX,
+  linkKey,
+  linkValue,
   op,
   QueueKeys,
-  queuePrefix,
   readHistory,
   readWaits,
   signalsPrefix,
@@ -43,7 +44,7 @@ export async function cancelChildren(
   names: ReadonlySet<string>,
 ): Promise<void> {
   const { kv, keys, session } = context;
-  const { queue, id } = reference;
+  const { id } = reference;
   const waits = await retryTransient(
     () => readWaits(historyReader(kv, LINEARIZABLE), keys, id),
     session.signal,
@@ -52,12 +53,12 @@ export async function cancelChildren(
     const { name, child, reopened, revision } = wait;
     if (child === undefined || !names.has(name)) return [];
     // Rule J5: any client that may write this queue can name any job as a child, so the child has to confirm the link.
-    const keyOf = (kind: string): string => `${queuePrefix(child.queue)}${kind}/${child.id}`;
+    const failedKey = new QueueKeys(child.queue).keyOf('failed', child.id);
     const hasLink = (end?: 'failed'): Compare =>
-      compare.value(keyOf('parent'), '=', JSON.stringify({ queue, id, name, outcome: end }));
+      compare.value(linkKey(child), '=', linkValue(reference, name, end));
     const operation = { ...op.requestCancel(child.queue, child.id, { required: false }), isFinal: true };
     // An operator may have retried the child since it has failed. That counts only if the parent has not reopened its call.
-    const hasFailed = [hasLink('failed'), ...(reopened ? [] : [compare.exists(keyOf('failed'))])];
+    const hasFailed = [hasLink('failed'), ...(reopened ? [] : [compare.exists(failedKey)])];
     const recordKey = keys.prefix + waitKey(id, UNSTARTED_RECORD_PREFIX + hashOf(name));
     // Beyond CALL_RECORDS_MAX, these records count as waits, and must leave room for those of the compensations.
     const markUnstarted =

@@ -1,5 +1,5 @@
 /** What the parts of an execution share (execution.ts). */
-import type { JobRecord, KvdError, StoredHistory, WaitTarget } from '@kvd/store-protocol';
+import type { KvdError, StoredHistory, WaitTarget } from '@kvd/store-protocol';
 import type { Dispatch } from '../dispatch.js';
 import type { Call, CallIdentity } from './call.js';
 import type { Compensations } from './compensations.js';
@@ -34,8 +34,11 @@ export interface ExecutionHost {
   requestResume(): void;
   /** `drained`: the handler has ended, and everything is stored. `replay`: the handler has to start again. */
   onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void;
+  /** Fails the job without further attempts. */
   failJob(error: KvdError): void;
+  /** Leaves the job to a worker with other code, because this handler cannot replay it (rule H14). */
   postpone(reason: KvdError): void;
+  /** Fails this attempt, even if the handler catches the error. */
   failAttempt(error: unknown): void;
 }
 
@@ -52,8 +55,6 @@ export interface ControlFlow {
   readonly hasWork: boolean;
   hasLost(call: Call): boolean;
   onCancelRequest(): void;
-  /** Returns false if no compensation was waiting for earlier calls. */
-  beginDelayed(): boolean;
   beforeWrites(): void;
   takeTurn(): boolean;
   needsRecheck(): boolean;
@@ -61,7 +62,7 @@ export interface ControlFlow {
 
 export interface CallContext {
   readonly options: ReplayOptions;
-  readonly record: JobRecord;
+  readonly host: ExecutionHost;
   readonly flow: ControlFlow;
   readonly compensations: Compensations;
   readonly scope: StepScope;
@@ -78,10 +79,6 @@ export interface CallContext {
   };
   /** The job and its current claim. */
   readonly target: Omit<WaitTarget, 'name'>;
-  /** The number of the job's attempt. */
-  readonly attempt: number;
-  /** When the job was dispatched, on the cluster's clock. */
-  readonly dispatchedMs: number;
   /** True if an earlier run may have been interrupted in the middle of a step. */
   readonly wasInterrupted: boolean;
   /** True while the handler reacts to its start or to an outcome, as opposed to a timer or I/O of its own. */
@@ -97,12 +94,6 @@ export interface CallContext {
   schedule(): void;
   /** Warns of something that has happened in the job, once for each worker and `subject`. */
   warnOnce(subject: string, what: string, advice: string): void;
-  /** Fails the job without further attempts. */
-  failJob(error: KvdError): void;
-  /** Leaves the job to a worker with other code, because this handler cannot replay it (rule H14). */
-  postpone(reason: KvdError): void;
   /** The handler has made a call that it may not make. Fails the job, or postpones it if an earlier run was allowed to. */
   forbid(error: KvdError): void;
-  /** Fails this attempt, even if the handler catches the error. */
-  failAttempt(error: unknown): void;
 }

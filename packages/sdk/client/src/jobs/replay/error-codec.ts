@@ -106,21 +106,11 @@ class Encoder {
     const [name, message] = [this.text(String(error.name)), this.text(String(error.message))];
     // Small fields such as `code` come first, and the stack last, in case there is no room for everything.
     const isSmall = (each: string): boolean => typeof Reflect.get(error, each) !== 'object';
-    const small = this.fields(
-      error,
-      names.filter((each) => isEnumerable(each) && isSmall(each)),
-      path,
-    );
-    const hidden = this.fields(
-      error,
-      names.filter((each) => !isEnumerable(each)),
-      path,
-    );
-    const large = this.fields(
-      error,
-      names.filter((each) => isEnumerable(each) && !isSmall(each)),
-      path,
-    );
+    const fieldsWhere = (isWanted: (name: string) => boolean): Fields =>
+      this.fields(error, names.filter(isWanted), path);
+    const small = fieldsWhere((each) => isEnumerable(each) && isSmall(each));
+    const hidden = fieldsWhere((each) => !isEnumerable(each));
+    const large = fieldsWhere((each) => isEnumerable(each) && !isSmall(each));
     const stack = this.text(String(error.stack).slice(0, STACK_MAX));
     return {
       type: 'error',

@@ -7,7 +7,6 @@
 import {
   APPLIED_RETRY,
   hasLostWorker,
-  type JobRecord,
   type KvdError,
   NO_CALLS,
   RETRY_STEP,
@@ -34,7 +33,6 @@ import { HistoryOrigin } from './history-origin.js';
 import { HistoryStore } from './history-store.js';
 import { Patches } from './patches.js';
 import { Progress } from './progress.js';
-import { Rechecks } from './rechecks.js';
 import { ReplayCheck } from './replay-check.js';
 import { ReplayOrder } from './replay-order.js';
 import { StepScope } from './step-scope.js';
@@ -78,12 +76,11 @@ export class Execution implements TurnContext {
   readonly compensations: Compensations = new Compensations(this);
   readonly origin = new HistoryOrigin(this);
   readonly patches = new Patches(this);
-  readonly rechecks = new Rechecks();
   readonly turns: Turns;
   /** The error of a forbidden call that was made before the history was loaded. */
   forbiddenCall: KvdError | undefined;
 
-  constructor(private readonly host: ExecutionHost) {
+  constructor(readonly host: ExecutionHost) {
     this.steps = new Steps(this);
     this.waits = new Waits(this);
     this.check = new ReplayCheck(this);
@@ -95,25 +92,14 @@ export class Execution implements TurnContext {
     return this.host.options;
   }
 
-  get record(): JobRecord {
-    return this.host.dispatch.record;
-  }
-
   get target(): Omit<WaitTarget, 'name'> {
     const { queue, id, claim } = this.host.dispatch.reference;
     return { queue, id, claim };
   }
 
-  get attempt(): number {
-    return this.host.dispatch.assigned.attempt;
-  }
-
-  get dispatchedMs(): number {
-    return this.host.dispatch.assigned.startMs;
-  }
-
   get wasInterrupted(): boolean {
-    return this.attempt > 1 || hasLostWorker(this.host.dispatch.assigned);
+    const { assigned } = this.host.dispatch;
+    return assigned.attempt > 1 || hasLostWorker(assigned);
   }
 
   get isClosed(): boolean {
@@ -180,13 +166,13 @@ export class Execution implements TurnContext {
 
   private register(call: Call, jobScope: JobScope | undefined): Promise<unknown> {
     call.scope = jobScope;
-    if (this.flow.admits(call)) this.calls.add(call);
+    if (this.flow.admits(call)) this.calls.calls.push(call);
     this.schedule();
     return call.promise;
   }
 
   settle(call: Call, value?: unknown): void {
-    if (!this.flow.maySettle(call)) return;
+    if (this.flow.cancellations.holdsFailure(call)) return;
     const { failure } = call;
     call.settledAt = this.clock;
     if (call instanceof WaitCall) this.waits.forget(call);
@@ -202,28 +188,16 @@ export class Execution implements TurnContext {
     context.warnOnce(subject, `in job '${reference.id}' of queue '${reference.queue}', ${what}`, advice);
   }
 
-  postpone(reason: KvdError): void {
-    this.host.postpone(reason);
-  }
-
   forbid(error: KvdError): void {
     if (this.turns.phase === 'unloaded') {
       if (this.host.dispatch.notes.hasHistory) this.forbiddenCall ??= error;
-      else this.failJob(error);
+      else this.host.failJob(error);
     } else if (
       this.origin.mayBeUnstructured ||
       (this.options.isWorkflow && this.check.firstMissing !== undefined)
     )
-      this.postpone(replayError(error.message));
-    else this.failJob(error);
-  }
-
-  failJob(error: KvdError): void {
-    this.host.failJob(error);
-  }
-
-  failAttempt(error: unknown): void {
-    this.host.failAttempt(error);
+      this.host.postpone(replayError(error.message));
+    else this.host.failJob(error);
   }
 
   /** The handler receives nothing more. The outcomes of the steps that have ended are still stored, if the job is held. */
@@ -232,13 +206,14 @@ export class Execution implements TurnContext {
     this.turns.close();
     this.steps.close(reason);
     this.flow.close(reason);
-    this.writes.dropNewCalls();
+    // The outcomes that are waiting to be stored stay.
+    this.writes.drop(({ newCall }) => newCall !== undefined);
     this.progress.skip(false);
     this.schedule();
   }
 
   schedule(): void {
-    this.turns.schedule();
+    this.turns.loop.schedule();
   }
 
   /** Lets the handler run. It has reacted when the microtasks are done, which is before the next tick. */
@@ -284,7 +259,7 @@ export class Execution implements TurnContext {
       });
       if (event === undefined) {
         const record = { name: THREW_STEP, result: 'null', event: APPLIED_RETRY };
-        const hasThrown = isFinal && options.isWorkflow && log.length > 0 && !this.check.hasJustThrown;
+        const hasThrown = isFinal && options.isWorkflow && log.calls.length > 0 && !this.check.hasJustThrown;
         return { ...NO_RECORD, operations: hasThrown ? store.operationsFor([record]) : [] };
       }
       const { steps: failedSteps, waits: failedWaits } = event.compensations ?? NO_CALLS;

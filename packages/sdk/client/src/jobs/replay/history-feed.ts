@@ -12,11 +12,8 @@ import {
   type StoredWait,
 } from '@kvd/store-protocol';
 import { SKIPPED_STEP } from './call.js';
-import type { CallContext } from './context.js';
-import type { Patches } from './patches.js';
+import type { ReplayContext, Patches } from './patches.js';
 import type { ReplayCheck } from './replay-check.js';
-import type { Steps } from './steps.js';
-import type { Waits } from './waits.js';
 
 export class HistoryFeed {
   /** The request to cancel the job, whether or not the handler has received it. It is reported again when it changes. */
@@ -25,22 +22,20 @@ export class HistoryFeed {
   isRetriedSinceRequest = false;
 
   constructor(
-    private readonly context: CallContext,
-    private readonly steps: Steps,
-    private readonly waits: Waits,
+    private readonly context: ReplayContext,
     private readonly patches: Patches,
     private readonly check: ReplayCheck,
   ) {}
 
   load(history: StoredHistory): void {
-    const { order } = this.context;
+    const { order, steps, waits } = this.context;
     const backoffs = backoffWaitsOf(history.steps);
     for (const wait of history.waits) {
-      if (!backoffs.has(wait.name)) this.waits.load(wait);
-      else if (wait.outcome === undefined) this.steps.pendingBackoffs.add(wait.name);
+      if (!backoffs.has(wait.name)) waits.load(wait);
+      else if (wait.outcome === undefined) steps.pendingBackoffs.add(wait.name);
     }
-    this.steps.repetitions = repetitionsIn(history.steps);
-    this.steps.cutOff = cutOffCallsIn(history.steps);
+    steps.repetitions = repetitionsIn(history.steps);
+    steps.cutOff = cutOffCallsIn(history.steps);
     this.context.compensations.load(history);
     this.check.onLoaded(history);
     const entries = orderedEntries(history);
@@ -59,13 +54,13 @@ export class HistoryFeed {
   }
 
   /** Returns true if one of these ends is an outcome of a call. */
-  onWaitsEnded(waits: readonly StoredWait[]): boolean {
-    const { store } = this.context;
+  onWaitsEnded(ended: readonly StoredWait[]): boolean {
+    const { store, steps, waits } = this.context;
     let hasOutcome = false;
-    for (const wait of waits) {
+    for (const wait of ended) {
       store.seenSequence = Math.max(store.seenSequence, wait.sequence ?? 0);
       if (wait.name === CANCEL_REQUEST) this.onCancelRequest(wait);
-      else if (!this.steps.onWaitEnded(wait.name)) hasOutcome = this.waits.onEnded(wait) || hasOutcome;
+      else if (!steps.onWaitEnded(wait.name)) hasOutcome = waits.onEnded(wait) || hasOutcome;
     }
     return hasOutcome;
   }
@@ -76,10 +71,10 @@ export class HistoryFeed {
     isRequired: boolean,
     backoffs: ReadonlySet<string>,
   ): void {
-    const { order, store } = this.context;
+    const { order, store, steps, waits } = this.context;
     if (entry.step?.name === SKIPPED_STEP) return;
     if (entry.step !== undefined) {
-      if (this.patches.load(entry.step, history.steps) || this.steps.load(entry.step, isRequired))
+      if (this.patches.load(entry.step, history.steps) || steps.load(entry.step, isRequired))
         order.stored.steps = order.length;
       return;
     }
@@ -87,7 +82,7 @@ export class HistoryFeed {
     store.seenSequence = Math.max(store.seenSequence, sequence);
     if (wait.name === CANCEL_REQUEST) this.onCancelRequest(wait);
     else if (!backoffs.has(wait.name))
-      this.waits.load(wait, order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
+      waits.load(wait, order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
   }
 
   private onCancelRequest(request: StoredWait): void {

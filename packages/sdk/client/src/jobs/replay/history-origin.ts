@@ -97,7 +97,7 @@ export class HistoryOrigin {
   }
 
   private postponeFor(call: string): void {
-    this.context.postpone(
+    this.context.host.postpone(
       replayError(
         `an earlier release has begun it, and its cancellation would now skip ${call}, which may be a compensation. ` +
           'Put that call into job.nonCancelable(), or let a worker of that release finish the job',

@@ -7,7 +7,7 @@
  */
 import {
   byEnd,
-  CANCEL_REQUEST,
+  cancelRequestIn,
   carryOutRetry,
   type Compare,
   dueRetryOf,
@@ -117,9 +117,7 @@ export class HistoryStore {
     // A request to cancel may have arrived before that revision.
     notes.hasWaits = true;
     const reopened = await retryTransient(readAll, context.session.signal);
-    dispatch.isCancelRequested = reopened.waits.some(
-      ({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined,
-    );
+    dispatch.isCancelRequested = cancelRequestIn(reopened) !== undefined;
     return reopened;
   }
 
@@ -267,18 +265,11 @@ export class HistoryStore {
   async saveProgress(progress: string): Promise<void> {
     const dispatch = this.dispatch();
     if (progress === dispatch.notes.progress) return;
-    await dispatch.commit([this.notesOperation(progress)]);
-    dispatch.notes.progress = progress;
-  }
-
-  private notesOperation(progress: string | undefined): TxnOperation {
-    const { reference, context } = this.dispatch();
     const steps = this.inlineSteps.size === 0 ? undefined : joinJsonMembers(this.inlineSteps);
     const json = joinJsonMembers(Object.entries({ progress, steps }));
-    return op.put(
-      context.keys.keyOf('notes', reference.id),
-      checkSize('the progress and the steps stored with it take', json),
-    );
+    const key = dispatch.context.keys.keyOf('notes', dispatch.reference.id);
+    await dispatch.commit([op.put(key, checkSize('the progress and the steps stored with it take', json))]);
+    dispatch.notes.progress = progress;
   }
 }
 

@@ -27,7 +27,8 @@ import type { Waits } from './waits.js';
 /** An upper bound for the size of the step. */
 const RECORD_BYTES = 4_096;
 
-interface PatchContext extends CallContext {
+/** The context together with the parts that hold the handler's calls. */
+export interface ReplayContext extends CallContext {
   readonly steps: Steps;
   readonly waits: Waits;
   readonly calls: CallLog;
@@ -41,7 +42,7 @@ export class Patches {
   private readonly undecided = new Map<string, Deferred<boolean>>();
   private readonly stored = new Map<string, Outcome>();
 
-  constructor(private readonly context: PatchContext) {}
+  constructor(private readonly context: ReplayContext) {}
 
   get hasUndecided(): boolean {
     return this.undecided.size > 0;
@@ -140,10 +141,10 @@ export class Patches {
       onCommitted: () => this.offer(order.append(name, 'step', true), answer),
       onFailed: (error) =>
         isRefusal(error)
-          ? context.failJob(
+          ? context.host.failJob(
               refusalError(`${quoted(name)} cannot be stored, so the job is not retried`, error),
             )
-          : context.failAttempt(error),
+          : context.host.failAttempt(error),
     });
   }
 

@@ -5,24 +5,7 @@
 const RECHECK_MS_MIN = 10_000;
 const RECHECK_MS_MAX = 86_400_000;
 
-export class Rechecks {
-  private lastEventMs = 0;
-
-  /** A wait has begun or ended at this time of the cluster. */
-  onEvent(timeMs: number): void {
-    this.lastEventMs = Math.max(this.lastEventMs, timeMs);
-  }
-
-  onSuspended(dispatchedMs: number): void {
-    this.lastEventMs ||= dispatchedMs;
-  }
-
-  /** The interval grows with the time for which the job has been idle. */
-  delayMs(nowMs: number): number {
-    return Math.min(Math.max(RECHECK_MS_MIN, 4 * this.idleMs(nowMs)), RECHECK_MS_MAX);
-  }
-
-  private idleMs(nowMs: number): number {
-    return this.lastEventMs === 0 ? 0 : nowMs - this.lastEventMs;
-  }
+/** The interval grows with the time for which the job has been idle. */
+export function recheckDelayMs(idleMs: number): number {
+  return Math.min(Math.max(RECHECK_MS_MIN, 4 * idleMs), RECHECK_MS_MAX);
 }

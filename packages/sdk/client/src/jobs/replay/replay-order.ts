@@ -51,14 +51,7 @@ export class ReplayOrder {
   }
 
   append(name: string, type: Outcome['type'], isRequired: boolean): Outcome {
-    const outcome: Outcome = {
-      index: this.outcomes.length,
-      name,
-      type,
-      isRequired,
-      receiver: undefined,
-      state: 'held',
-    };
+    const outcome = { ...this.unordered(name), index: this.outcomes.length, type, isRequired };
     this.outcomes.push(outcome);
     return outcome;
   }

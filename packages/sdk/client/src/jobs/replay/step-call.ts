@@ -50,7 +50,7 @@ export class StepCall extends Call {
   }
 
   override get isProtected(): boolean {
-    return this.isInScope || (this.request.type === 'step' && this.request.options.cancelable === false);
+    return super.isProtected || (this.request.type === 'step' && this.request.options.cancelable === false);
   }
 
   get undoes(): readonly string[] | undefined {

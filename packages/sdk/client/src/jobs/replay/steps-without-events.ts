@@ -3,18 +3,16 @@
  * history. The errors that preceded a result are a list in the step `ID#errors`. This form serves jobs that such a
  * release has begun, and nested steps, whose order does not matter.
  */
-import { errorMessage, ERRORS_SUFFIX, type StepRecord } from '@kvd/store-protocol';
+import { ERRORS_SUFFIX, type StepRecord } from '@kvd/store-protocol';
 import { PermanentError } from '../permanent-error.js';
 import { type Encoded, encodeError, type ErrorDecoder } from './error-codec.js';
 
-/** An error's name, its message, and its own properties that are text, numbers or booleans. */
+/** An error's name and its message. Without ENCODED, also its own properties that are text, numbers or booleans. */
 type ListedError = Readonly<Record<string, Encoded>>;
 
-/** The maximum number of characters kept of each string in a listed error. */
-const ERROR_TEXT_MAX = 1_000;
 /** Further errors are only counted, in a number at the end of the list, and are replayed as copies of the last one. */
 const ERRORS_MAX = 100;
-/** This field has the whole error, if the list is its only record. */
+/** This field has the whole error. Releases up to 0.5.0 do not store it. */
 const ENCODED = 'kvd:error';
 const ENCODED_CHARACTERS_MAX = 2_048;
 
@@ -61,39 +59,20 @@ export class StepsWithoutEvents {
 
 /** The records of a result and of the errors that preceded it. Without these, a replay would give it to the wrong call. */
 export function resultRecords(storedId: string, result: string, errors: readonly unknown[]): StepRecord[] {
-  return [{ name: storedId, result }, ...(errors.length === 0 ? [] : [errorsRecord(storedId, errors, true)])];
-}
-
-export function errorsRecord(
-  storedId: string,
-  errors: readonly unknown[],
-  isOnlyRecord: boolean,
-): StepRecord {
-  const list: unknown[] = errors.slice(0, ERRORS_MAX).map((error) => ({
-    ...listedError(error),
-    ...(isOnlyRecord && { [ENCODED]: encodeError(error, ENCODED_CHARACTERS_MAX) }),
-  }));
+  if (errors.length === 0) return [{ name: storedId, result }];
+  const list: unknown[] = errors.slice(0, ERRORS_MAX).map(listedError);
   if (errors.length > ERRORS_MAX) list.push(errors.length - ERRORS_MAX);
-  return { name: storedId + ERRORS_SUFFIX, result: JSON.stringify(list) };
+  return [
+    { name: storedId, result },
+    { name: storedId + ERRORS_SUFFIX, result: JSON.stringify(list) },
+  ];
 }
 
-function listedError(thrown: unknown): ListedError {
+/** A replay reads the whole error, and `queue.history()` its name and message. */
+function listedError(thrown: unknown): object {
   const encoded = encodeError(thrown, ENCODED_CHARACTERS_MAX);
-  const {
-    fields = [],
-    name,
-    message,
-  } = typeof encoded === 'object' && encoded !== null
-    ? (encoded as { fields?: [string, Encoded][]; name?: string; message?: string })
-    : { name: undefined, message: undefined };
-  const listed = fields.filter(([, value]) => typeof value !== 'object');
-  const isObject = typeof thrown === 'object' && thrown !== null;
-  if (message !== undefined || !isObject) listed.push(['message', message ?? errorMessage(thrown)]);
-  if (name !== undefined) listed.push(['name', name]);
-  return Object.fromEntries(
-    listed.map(([field, value]) => [
-      field,
-      typeof value === 'string' ? value.slice(0, ERROR_TEXT_MAX) : value,
-    ]),
-  );
+  const { name, message } = (
+    typeof encoded === 'object' ? { ...encoded } : { message: String(encoded) }
+  ) as ListedError;
+  return { name, message, [ENCODED]: encoded };
 }

@@ -24,7 +24,7 @@ import {
 import { performance } from '@kvd/socket';
 import { badRequest } from '../../checks.js';
 import { op } from '../../txn.js';
-import { errorsRecord, StepsWithoutEvents, resultRecords } from './steps-without-events.js';
+import { StepsWithoutEvents, resultRecords } from './steps-without-events.js';
 import { idempotencyKeyOf } from '../idempotency-key.js';
 import { isPermanent } from '../permanent-error.js';
 import { canceledError, FINISH_STEP, isRefusal, quoted, refusalError, changedHandlerError } from './call.js';
@@ -56,7 +56,7 @@ export class Steps {
   /** The calls that have not settled. */
   readonly outstanding = new Set<StepCall>();
   /** The calls whose next attempt is due. */
-  private due: StepCall[] = [];
+  readonly due: StepCall[] = [];
   /** The longest time that a step has taken in this process. */
   longestMs = 0;
   /** The functions that are running, also those of nested steps. */
@@ -115,10 +115,6 @@ export class Steps {
 
   get isBackingOff(): boolean {
     return this.backingOff.size > 0;
-  }
-
-  get startable(): readonly StepCall[] {
-    return this.due;
   }
 
   /** Adds a stored step to the replay. Returns true if it is an outcome or an attempt of a call that the handler made itself. */
@@ -199,7 +195,7 @@ export class Steps {
     if (step === undefined || outcome === undefined) return false;
     const { error, type } = step.event as CallEvent;
     if (type !== call.type && this.context.options.isWorkflow)
-      this.context.postpone(
+      this.context.host.postpone(
         changedHandlerError(`${quoted(call.id)} was a ${type}, and is now a ${call.type}`),
       );
     if (error !== undefined) call.failure = { error: this.context.options.decoder.decode(error) };
@@ -289,14 +285,14 @@ export class Steps {
   }
 
   private async run(call: StepCall, request: StepRequest & { type: 'step' }): Promise<void> {
-    const { options, scope, attempt } = this.context;
+    const { options, scope, host } = this.context;
     // In work(), the next call after an error counts as its retry, and continues with its nested steps.
     const scopeId = options.isWorkflow ? call.id : call.storedId;
     const ids = {
       name: call.name,
       id: call.id,
       scopeId,
-      attempt: options.isWorkflow ? call.attempt : attempt,
+      attempt: options.isWorkflow ? call.attempt : host.dispatch.assigned.attempt,
     };
     const startMs = performance.now();
     let returned: unknown;
@@ -350,7 +346,7 @@ export class Steps {
 
   private idempotencyKeyOf(id: string): string {
     const repetitions = repetitionsOf(this.repetitions, id);
-    return idempotencyKeyOf(this.context.target, this.context.record, id, repetitions);
+    return idempotencyKeyOf(this.context.target, this.context.host.dispatch.record, id, repetitions);
   }
 
   private identified(id: string, operations: readonly TxnOperation[]): readonly TxnOperation[] {
@@ -405,7 +401,7 @@ export class Steps {
         this.offer(call, order.append(call.id, 'step', true), result);
       },
       onFailed: (error) =>
-        isRefusal(error) ? this.failAsUnstorable(call.id, error) : this.context.failAttempt(error),
+        isRefusal(error) ? this.failAsUnstorable(call.id, error) : this.context.host.failAttempt(error),
     };
   }
 
@@ -427,11 +423,11 @@ export class Steps {
     const { context } = this;
     const onFailed = (error: unknown): void => {
       if (isRefusal(error))
-        context.failJob(
+        context.host.failJob(
           refusalError(`transaction ${quoted(id)} was refused, so the job is not retried`, error),
         );
       // Only the next attempt can tell whether the step is stored.
-      else if (error instanceof KvdError && error.outcome === 'unknown') context.failAttempt(error);
+      else if (error instanceof KvdError && error.outcome === 'unknown') context.host.failAttempt(error);
       else onError(error);
     };
     return { isolation: 'once', onFailed };
@@ -440,7 +436,7 @@ export class Steps {
   private onAttemptFailed(call: StepCall, options: StepOptions, error: unknown): void {
     const { context } = this;
     const mayRetry = context.options.isWorkflow && !isPermanent(error);
-    const delayMs = mayRetry ? backoffAfter(call.attempt, options, context.record) : null;
+    const delayMs = mayRetry ? backoffAfter(call.attempt, options, context.host.dispatch.record) : null;
     const { cancellation } = call;
     if (delayMs !== null && call.interruption === undefined) this.recordAttempt(call, error, delayMs);
     else if (cancellation === undefined) this.recordFailure(call, error);
@@ -451,17 +447,14 @@ export class Steps {
   }
 
   private recordFailure(call: StepCall, thrown: unknown): void {
-    const { options, scope, order, writes } = this.context;
+    const { options, order, writes } = this.context;
     if (this.closeReason !== undefined) return;
     const error = encodeError(thrown);
     writes.add({
       bytes: JSON.stringify(error).length + RECORD_OVERHEAD_BYTES,
       operations: () => {
-        const errors = [...scope.errorsOf(call.storedId), thrown];
-        const record = {
-          ...errorsRecord(call.storedId, errors, false),
-          event: { ...this.failureEventOf(call, error), lost: call.loss && (true as const) },
-        };
+        const event = { ...this.failureEventOf(call, error), lost: call.loss && (true as const) };
+        const record = { name: call.storedId + ERRORS_SUFFIX, result: 'null', event };
         return [...this.operationsFor([record]), ...this.backoffWithdrawal(call)];
       },
       onCommitted: () => {
@@ -470,7 +463,7 @@ export class Steps {
         call.recordId = call.id;
         this.offer(call, order.append(call.id, 'step', true), 'null');
       },
-      onFailed: () => this.context.failAttempt(thrown),
+      onFailed: () => this.context.host.failAttempt(thrown),
     });
   }
 
@@ -515,7 +508,7 @@ export class Steps {
         else this.backingOff.set(backoff, call);
       },
       onFailed: (refusal) =>
-        isRefusal(refusal) ? this.failAsUnstorable(call.id, refusal) : context.failAttempt(refusal),
+        isRefusal(refusal) ? this.failAsUnstorable(call.id, refusal) : context.host.failAttempt(refusal),
     });
   }
 
@@ -534,7 +527,7 @@ export class Steps {
       let result = released.resultOf(storedId) ?? released.resultOfNested(name, context.scope.hasCall(name));
       if (result === undefined) {
         if (scope.attempt?.reason !== undefined) throw scope.attempt.reason as Error;
-        const ids = { name, id, scopeId: storedId, attempt: context.attempt };
+        const ids = { name, id, scopeId: storedId, attempt: context.host.dispatch.assigned.attempt };
         result = this.resultJson(
           id,
           request.type === 'step'
@@ -561,7 +554,7 @@ export class Steps {
         bytes: [...compensations.standing.add(id)].join().length + RECORD_OVERHEAD_BYTES,
         operations: () => store.operationsFor([repetitionsRecord(compensations.standing)]),
         onCommitted: () => undefined,
-        onFailed: (refusal) => this.context.failAttempt(refusal),
+        onFailed: (refusal) => this.context.host.failAttempt(refusal),
       });
     this.context.schedule();
     throw error;
@@ -581,7 +574,8 @@ export class Steps {
         for (const record of records) this.released.add(record);
         resolve();
       },
-      onFailed: (error) => (isRefusal(error) ? this.failAsUnstorable(id, error) : context.failAttempt(error)),
+      onFailed: (error) =>
+        isRefusal(error) ? this.failAsUnstorable(id, error) : context.host.failAttempt(error),
       ...(request.type === 'transaction' && this.asTransaction(id, reject)),
     });
     context.schedule();
@@ -603,7 +597,7 @@ export class Steps {
 
   /** Another attempt would only repeat the side effects of the step, and fail in the same way. */
   private failAsUnstorable(id: string, cause: unknown): undefined {
-    this.context.failJob(
+    this.context.host.failJob(
       refusalError(`the result of step ${quoted(id)} cannot be stored, so the job is not retried`, cause),
     );
     return undefined;

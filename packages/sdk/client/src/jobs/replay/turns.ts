@@ -6,7 +6,6 @@
  * Why: the order in which it receives outcomes is then the order in which they are stored, which a replay follows.
  */
 import {
-  type CachedHandler,
   COMPENSATION_RECORD,
   type KvdError,
   PATCH_STEP_PREFIX,
@@ -16,39 +15,29 @@ import {
 } from '@kvd/store-protocol';
 import type { Dispatch } from '../dispatch.js';
 import { type Call, isRefusal, refusalError } from './call.js';
-import type { CallIds } from './call-ids.js';
-import type { CallLog } from './call-log.js';
-import type { CallContext, ExecutionHost } from './context.js';
+import type { ExecutionHost } from './context.js';
 import { HistoryFeed } from './history-feed.js';
-import type { Patches } from './patches.js';
+import type { ReplayContext, Patches } from './patches.js';
 import type { Progress } from './progress.js';
-import type { Rechecks } from './rechecks.js';
+import { recheckDelayMs } from './rechecks.js';
 import type { ReplayCheck } from './replay-check.js';
 import type { Outcome } from './replay-order.js';
 import { StepCall } from './step-call.js';
-import type { Steps } from './steps.js';
 import { TurnLoop } from './turn-loop.js';
 import { TurnTimer } from './turn-timer.js';
 import { WaitCall } from './wait-call.js';
 import type { Reordering } from './wait-order.js';
-import type { Waits } from './waits.js';
 import type { Batch } from './write-queue.js';
 
 /** The parts of the execution. */
-export interface TurnContext extends CallContext {
-  readonly steps: Steps;
-  readonly waits: Waits;
-  readonly calls: CallLog;
-  readonly ids: CallIds;
+export interface TurnContext extends ReplayContext {
   readonly patches: Patches;
   readonly progress: Progress;
   readonly check: ReplayCheck;
-  readonly rechecks: Rechecks;
   readonly isWaiting: boolean;
   readonly isUsed: boolean;
   readonly forbiddenCall: KvdError | undefined;
   clock: number;
-  react(action: () => void): void;
 }
 
 /** How long a replay waits for a call that its history has. The handler may be waiting for a limiter, or for its own I/O. */
@@ -66,14 +55,16 @@ export class Turns {
   readonly feed: HistoryFeed;
   readonly loop = new TurnLoop(
     () => this.takeTurn(),
-    (error) => this.context.failAttempt(error),
+    (error) => this.host.failAttempt(error),
   );
-  readonly timer = new TurnTimer(() => this.schedule());
+  readonly timer = new TurnTimer(() => this.loop.schedule());
   private readonly idleWaiters: (() => void)[] = [];
   /** How many callers of whileIdle() keep the job from being suspended. */
   private holds = 0;
   /** True if the handler has received the outcome of a child that has since been erased. */
   private hasErasedOutcome = false;
+  /** When a wait last began or ended, on the cluster's clock. */
+  private lastEventMs = 0;
   /** Settles the reports of progress that have just been stored. */
   private settleProgress: (() => void) | undefined;
 
@@ -81,19 +72,14 @@ export class Turns {
     private readonly context: TurnContext,
     readonly host: ExecutionHost,
   ) {
-    const { steps, waits, patches, check } = context;
-    this.feed = new HistoryFeed(context, steps, waits, patches, check);
-  }
-
-  schedule(): void {
-    this.loop.schedule();
+    this.feed = new HistoryFeed(context, context.patches, context.check);
   }
 
   /** The handler receives no further outcome. `onEnd('drained')` follows when its running steps are stored. */
   onHandlerEnd(how: 'returned' | 'threw'): void {
     this.handlerEnd = how;
     if (how === 'returned') this.context.waits.returnSignals(true);
-    this.schedule();
+    this.loop.schedule();
   }
 
   close(): void {
@@ -112,12 +98,12 @@ export class Turns {
     } finally {
       this.holds -= 1;
       if (returnsSignals && this.handlerEnd === undefined) waits.returnSignals(false);
-      this.schedule();
+      this.loop.schedule();
     }
   }
 
   idle(): Promise<void> {
-    this.schedule();
+    this.loop.schedule();
     return new Promise((resolve) => this.idleWaiters.push(resolve));
   }
 
@@ -154,7 +140,7 @@ export class Turns {
     const { writes, isUsed } = this.context;
     if (this.handlerEnd === undefined && (!isUsed || this.deliverNext() || this.mayMakeMissingCall())) return;
     this.saveCallRecords(dispatch, () => {
-      writes.clear();
+      writes.drop(() => true);
       dispatch.hasReplayedFailure = true;
       this.host.onEnd('replay');
     });
@@ -168,7 +154,7 @@ export class Turns {
     const { check, calls } = this.context;
     const missing = check.firstMissing;
     if (missing === undefined) return false;
-    if (this.context.flow.beginDelayed()) return true;
+    if (this.beginDelayed()) return true;
     const hasGoneOn = calls.calls.some((call) => !call.isSettled);
     return !hasGoneOn || !this.timer.hasElapsed(`missing ${missing.index}`, MISSING_CALL_WAIT_MS);
   }
@@ -223,7 +209,8 @@ export class Turns {
 
   private onLoaded(history: StoredHistory): void {
     if (this.phase === 'closed') return;
-    for (const { endMs, sinceMs } of history.waits) this.context.rechecks.onEvent(endMs ?? sinceMs ?? 0);
+    for (const { endMs, sinceMs } of history.waits)
+      this.lastEventMs = Math.max(this.lastEventMs, endMs ?? sinceMs ?? 0);
     this.context.origin.onLoaded(history);
     this.context.ids.onLoaded(history);
     const { record, notes } = this.host.dispatch;
@@ -256,8 +243,8 @@ export class Turns {
   }
 
   private onWaitsEnded(ended: readonly StoredWait[]): void {
-    const { steps, waits, writes, rechecks, options } = this.context;
-    for (const { endMs = 0 } of ended) rechecks.onEvent(endMs);
+    const { steps, waits, writes, options } = this.context;
+    for (const { endMs = 0 } of ended) this.lastEventMs = Math.max(this.lastEventMs, endMs);
     const hasOutcome = this.feed.onWaitsEnded(ended);
     const isIdle =
       steps.outstanding.size === 0 && writes.isEmpty && this.handlerEnd === undefined && this.holds === 0;
@@ -318,14 +305,20 @@ export class Turns {
   private missingBeforeNewCall(): { readonly outcome: Outcome; readonly call: Call } | undefined {
     const { steps, order, writes, check } = this.context;
     if (!check.isStrict && (this.handlerEnd !== undefined || !order.isReplaying)) return undefined;
-    return check.missingBeforeNewCall(() => [...steps.startable, ...writes.newCalls]);
+    return check.missingBeforeNewCall(() => [...steps.due, ...writes.newCalls]);
+  }
+
+  /** Releases up to 0.10.0 did not delay a compensation, so their histories may have that first. Returns false if none is delayed. */
+  private beginDelayed(): boolean {
+    const { compensations } = this.context;
+    if (compensations.delayed.size === 0) return false;
+    this.context.react(() => compensations.begin('all'));
+    return true;
   }
 
   private awaitMissingCall(outcome: Outcome, instead: string): void {
-    // Releases up to 0.10.0 did not delay a compensation, so their histories may have that first.
-    if (this.context.flow.beginDelayed()) return;
-    if (!this.waitsForCall(outcome))
-      this.context.postpone(this.context.check.missingCallError(outcome, instead));
+    if (!this.beginDelayed() && !this.waitsForCall(outcome))
+      this.host.postpone(this.context.check.missingCallError(outcome, instead));
   }
 
   /** Rule H14. A handler without an open call may be awaiting something of its own, so nothing shows yet that it has changed. */
@@ -348,18 +341,18 @@ export class Turns {
     else ids.clearFlag(COMPENSATION_RECORD);
     if (this.looksForEarlierEvents(dispatch)) return;
     const isHandingOver =
-      steps.startable.length > 0 &&
+      steps.due.length > 0 &&
       handlerEnd === undefined &&
       this.holds === 0 &&
       this.host.shouldHandOver(steps.longestMs) &&
       // A running step may end only when another branch cancels it, so that branch has to go on.
       !steps.hasDueRival;
-    if (steps.startable.length > 0 && !isHandingOver) {
+    if (steps.due.length > 0 && !isHandingOver) {
       if (this.mustSaveIdsFirst()) return this.saveCallRecords(dispatch);
       Object.assign(order.stored, { outcomes: 0, steps: 0 });
       steps.startAll();
       // A function runs at once, and may have made further calls.
-      return this.schedule();
+      return this.loop.schedule();
     }
     if (handlerEnd === undefined) flow.beforeWrites();
     const maySuspend = (): boolean =>
@@ -378,7 +371,7 @@ export class Turns {
     if (this.phase === 'running' && allowsSuspension && !isEndAnnounced && maySuspend())
       return this.suspend(dispatch, batch);
     if (batch.writes.length > 0) return this.commit(dispatch, batch);
-    if (this.phase !== 'running' || !writes.isEmpty) return this.schedule();
+    if (this.phase !== 'running' || !writes.isEmpty) return this.loop.schedule();
     // Rule H13: a replay of a released worker's history may have had nothing else to store, and a retry is about to change that history.
     if (handlerEnd === 'threw' && this.context.ids.updateRecords() > 0) return this.saveCallRecords(dispatch);
 
@@ -393,7 +386,7 @@ export class Turns {
   private looksForEarlierEvents(dispatch: Dispatch): boolean {
     const { steps, waits, writes } = this.context;
     if (!waits.eventOrder.hasUnread || this.handlerEnd !== undefined) return false;
-    const hasEffect = steps.startable.length > 0 || writes.hasEffect;
+    const hasEffect = steps.due.length > 0 || writes.hasEffect;
     const check = hasEffect ? waits.checkBeforeEffect() : undefined;
     if (check === undefined) return false;
     for (const call of steps.unsent) call.wasHeldBack = true;
@@ -434,18 +427,19 @@ export class Turns {
       commitBatch(dispatch, { operations, writes: [] });
     const onError = (error: unknown): void => {
       if (!isRefusal(error)) throw error;
-      this.context.failJob(
-        refusalError('the calls of the job cannot be stored, so it is not retried', error),
-      );
+      this.host.failJob(refusalError('the calls of the job cannot be stored, so it is not retried', error));
     };
     this.loop.waitFor(this.context.store.withCallRecords([], commit).then(onSaved, onError));
   }
 
   private suspend(dispatch: Dispatch, batch: Batch): void {
-    const { writes, rechecks } = this.context;
+    const { writes, store, flow } = this.context;
+    const { startMs } = dispatch.assigned;
     this.timer.clear();
-    const cached = this.cachedHandler(dispatch);
-    const suspended = this.context.store.withCallRecords(batch.operations, (operations) =>
+    this.lastEventMs ||= startMs;
+    const recheckMs = flow.needsRecheck() ? recheckDelayMs(startMs - this.lastEventMs) : 0;
+    const cached = { seenSequence: store.seenSequence, recheckMs };
+    const suspended = store.withCallRecords(batch.operations, (operations) =>
       dispatch.suspend(operations, cached),
     );
     this.loop.waitFor(
@@ -456,18 +450,9 @@ export class Turns {
             this.timer.hasElapsed('announced end', ANNOUNCED_END_WAIT_MS);
           return;
         }
-        rechecks.onSuspended(dispatch.assigned.startMs);
         this.host.onEnd('suspended');
       }),
     );
-  }
-
-  private cachedHandler({ assigned }: Dispatch): CachedHandler {
-    const { store, rechecks, flow } = this.context;
-    return {
-      seenSequence: store.seenSequence,
-      recheckMs: flow.needsRecheck() ? rechecks.delayMs(assigned.startMs) : 0,
-    };
   }
 }
 

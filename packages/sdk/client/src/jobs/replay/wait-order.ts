@@ -265,13 +265,11 @@ function sortByEvent(waits: WaitCall[]): void {
   const deadlines = new Set(
     waits.map(recordOf).flatMap((each) => (each.outcome === 'timeout' ? timeOf(each) : [])),
   );
-  const numbers = new Map<WaitCall, number>();
-  for (const wait of waits) {
+  const numberOf = (wait: WaitCall): number => {
     const record = recordOf(wait);
     const isChild = wait.type === 'child' && !deadlines.has(timeOf(record));
-    numbers.set(wait, isChild ? (firstSequenceOf(record) ?? 0) + 0.5 : (record.number ?? Number.MAX_VALUE));
-  }
-  const numberOf = (wait: WaitCall): number => numbers.get(wait) as number;
+    return isChild ? (firstSequenceOf(record) ?? 0) + 0.5 : (record.number ?? Number.MAX_VALUE);
+  };
   waits.sort(
     (a, b) => timeOf(recordOf(a)) - timeOf(recordOf(b)) || numberOf(a) - numberOf(b) || a.place - b.place,
   );

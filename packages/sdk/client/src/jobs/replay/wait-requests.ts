@@ -67,10 +67,6 @@ export function sleepOperation(target: WaitTarget, ms: number, options: unknown)
 }
 
 export function waitForOperation(target: WaitTarget, signal: string, options: WaitForOptions): WaitOperation {
-  if (Object.hasOwn(checkObject('options', options), 'background'))
-    throw badRequest(
-      "waitFor has no option 'background'. Remove it, and make the listener a branch of job.race() or job.all()",
-    );
   const { timeoutMs = Infinity } = checkOptionNames('waitFor', options, ['timeoutMs']);
   return op.wait(target, {
     signal,

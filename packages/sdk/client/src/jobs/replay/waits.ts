@@ -77,14 +77,10 @@ export class Waits {
       context.forbid(refusal);
       wait.reject(refusal);
     }
-    this.track(wait);
-    return wait;
-  }
-
-  private track(wait: WaitCall): void {
     this.outstanding.add(wait);
-    if (wait.type !== 'signal') return;
-    this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
+    if (type === 'signal')
+      this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
+    return wait;
   }
 
   /** For a wait that has settled, or has lost and is withdrawn. A loop of races would otherwise take quadratic time. */
@@ -99,18 +95,12 @@ export class Waits {
     for (const { end } of receivers ?? []) if (end !== undefined) this.context.order.offer(end.outcome);
   }
 
-  waitOf({ type, name }: Outcome): WaitCall | undefined {
-    return type === 'wait' ? this.byName.get(name) : undefined;
-  }
-
   /** What has to happen before the handler receives `next`, which no stored step may follow. */
   reorderingBefore(next: Outcome): Reordering | undefined {
-    const wait = this.waitOf(next);
+    const wait = next.type === 'wait' ? this.byName.get(next.name) : undefined;
     if (wait?.end === undefined) return undefined;
     const isWanted = (each: WaitCall): boolean =>
-      each.end === undefined
-        ? this.isWanted(each) && (each.stored === 'yes' || this.queued.has(each))
-        : each.end.outcome.receiver?.isWanted() === true;
+      each.end === undefined ? this.mayEnd(each) : each.end.outcome.receiver?.isWanted() === true;
     const { record } = wait.end;
     const needsWrite =
       [...this.queued].some((each) => this.passesSignalOn(each, record)) || this.holdsUpWaitBefore(record);
@@ -122,16 +112,20 @@ export class Waits {
 
   /** True if an earlier run has added a wait whose call the handler has not made. */
   get hasUnclaimed(): boolean {
-    return [...this.unclaimed.values()].some(
-      ({ record }) => !record.reopened && record.name !== CANCEL_REQUEST,
-    );
+    return this.isAnyUnclaimed(({ name }) => name !== CANCEL_REQUEST);
+  }
+
+  private isAnyUnclaimed(matters: (record: StoredWait) => boolean): boolean {
+    return this.unclaimed.values().some(({ record }) => !record.reopened && matters(record));
   }
 
   /** What has to happen before a step, a transaction or a child begins (rule R2). */
   checkBeforeEffect(): Reordering | undefined {
-    return this.eventOrder.checkBeforeEffect(
-      (wait) => this.isWanted(wait) && (wait.stored === 'yes' || this.queued.has(wait)),
-    );
+    return this.eventOrder.checkBeforeEffect((wait) => this.mayEnd(wait));
+  }
+
+  private mayEnd(wait: WaitCall): boolean {
+    return this.isWanted(wait) && (wait.stored === 'yes' || this.queued.has(wait));
   }
 
   /** True if the wait is about to give back a signal that precedes `next`, and another wait wants that. */
@@ -158,9 +152,7 @@ export class Waits {
 
   /** True if an earlier run has gone further than this one since that wait ended. It has then received it in its present place. */
   private hasStoredCallAfter({ endMs = 0 }: StoredWait): boolean {
-    for (const { record } of this.unclaimed.values())
-      if (!record.reopened && (record.sinceMs ?? 0) >= endMs) return true;
-    return false;
+    return this.isAnyUnclaimed(({ sinceMs = 0 }) => sinceMs >= endMs);
   }
 
   /** For a call that has not been matched with the history yet. */
@@ -171,9 +163,7 @@ export class Waits {
 
   /** True if an earlier run has added a wait that is still pending, and whose call the handler has not made yet. */
   get hasUnclaimedPending(): boolean {
-    for (const { record } of this.unclaimed.values())
-      if (!record.reopened && record.outcome === undefined) return true;
-    return false;
+    return this.isAnyUnclaimed(({ outcome }) => outcome === undefined);
   }
 
   /** True if the wait is to be added for the first time. */
@@ -196,7 +186,7 @@ export class Waits {
     this.byName.set(wait.storedId, wait);
     const problem = record && mismatchOf(wait, record);
     if (problem !== undefined)
-      return this.context.postpone(changedHandlerError(`${quoted(wait.id)}: ${problem}`));
+      return this.context.host.postpone(changedHandlerError(`${quoted(wait.id)}: ${problem}`));
     if (record === undefined && wait.operation.refusal !== undefined)
       return this.refuse(wait, wait.operation.refusal);
     wait.isReplayed = record !== undefined;
@@ -204,7 +194,10 @@ export class Waits {
     wait.wasWithdrawnEarlier = wait.withdrawnAt > 0;
     wait.stored = record === undefined || record.reopened ? 'no' : 'yes';
     if (record !== undefined && outcome !== undefined) this.setEnd(wait, { record, outcome });
-    else if (wait.stored === 'yes' && (record?.untilMs ?? Infinity) < this.context.dispatchedMs)
+    else if (
+      wait.stored === 'yes' &&
+      (record?.untilMs ?? Infinity) < this.context.host.dispatch.assigned.startMs
+    )
       this.eventOrder.onOverdue(wait);
     this.reconcile(wait);
   }
@@ -336,7 +329,7 @@ export class Waits {
       onFailed: (error) => {
         if (isRefusal(error)) return this.refuse(wait, error);
         // The attempt ends even if the handler catches this, because a later run would not see the same error.
-        this.context.failAttempt(error);
+        this.context.host.failAttempt(error);
         wait.reject(error);
       },
     });
@@ -384,7 +377,7 @@ export class Waits {
   /** Fails the job permanently, because another attempt would make the same call. */
   private refuse(wait: WaitCall, cause: unknown): void {
     const error = cannotWait(wait, cause);
-    this.context.failJob(error);
+    this.context.host.failJob(error);
     wait.reject(error);
   }
 }

@@ -53,23 +53,14 @@ export class WriteQueue {
     return this.writes.flatMap(({ newCall }) => newCall?.() ?? []);
   }
 
-  /** Keeps only the outcomes that are waiting to be stored. */
-  dropNewCalls(): void {
-    this.writes = this.writes.filter(({ newCall }) => newCall === undefined);
-  }
-
-  clear(): void {
-    this.writes = [];
-  }
-
-  dropCalls(calls: ReadonlySet<Call | undefined>): void {
-    this.writes = this.writes.filter(({ newCall }) => !calls.has(newCall?.()));
+  drop(isDropped: (write: Write) => boolean): void {
+    this.writes = this.writes.filter((write) => !isDropped(write));
   }
 
   /** A batch without the transactions and children that the handler has called. */
   takeBatchWithoutEffects(): Batch {
-    const effects = new Set(this.writes.filter(({ isEffect }) => isEffect));
-    this.writes = this.writes.filter((write) => !effects.has(write));
+    const effects = this.writes.filter(({ isEffect }) => isEffect);
+    this.drop(({ isEffect = false }) => isEffect);
     const batch = this.takeBatch();
     this.writes.push(...effects);
     return batch;

@@ -26,12 +26,8 @@ export interface BranchRunner {
   combine(outcome: Settlement, later: Failure | undefined): Settlement;
 }
 
-/** `keys`: the names of the branches. */
-export type GroupFork = Fork &
-  (
-    | { readonly type: 'race'; readonly keys: readonly string[] }
-    | { readonly type: 'all'; readonly concurrency: number }
-  );
+/** A branch with its name in a race, or its index in `all`. */
+export type KeyedBranch = readonly [key: string | number, task: ScopeTask];
 
 export class BranchGroup {
   private readonly open = new Set<Scope>();
@@ -42,20 +38,20 @@ export class BranchGroup {
   constructor(
     private readonly runner: BranchRunner,
     private readonly parent: Scope,
-    private readonly fork: GroupFork,
-    private readonly tasks: readonly ScopeTask[],
+    private readonly fork: Fork,
+    private readonly branches: readonly KeyedBranch[],
+    private readonly concurrency: number,
     private readonly settle: (how: Settlement) => void,
   ) {}
 
   /** Starts the branches that have room, or settles the call. */
   advance(): void {
-    while (this.started < this.tasks.length && this.mayStartBranch) this.start(this.started++);
+    while (this.started < this.branches.length && this.mayStartBranch) this.start(this.started++);
     if (this.isOver) this.settle(this.outcome ?? { value: this.values });
   }
 
   get mayStartBranch(): boolean {
-    const { fork } = this;
-    return this.outcome === undefined && (fork.type === 'race' || this.open.size < fork.concurrency);
+    return this.outcome === undefined && this.open.size < this.concurrency;
   }
 
   get isOver(): boolean {
@@ -63,11 +59,11 @@ export class BranchGroup {
   }
 
   private start(index: number): void {
-    const { fork } = this;
-    const scope = new Scope(this.parent, fork, fork.type === 'race' ? fork.keys[index] : index);
+    const [key, task] = this.branches[index] as KeyedBranch;
+    const scope = new Scope(this.parent, this.fork, key);
     const onEnded = (how: Settlement): void => this.onEnded(scope, index, how);
     this.open.add(scope);
-    this.runner.runScope(scope, this.tasks[index] as ScopeTask, onEnded, (how) => {
+    this.runner.runScope(scope, task, onEnded, (how) => {
       // A cleanup may have failed after the function had returned.
       if (how.failure !== undefined) onEnded(how);
       if (this.outcome !== undefined) this.outcome = this.runner.combine(this.outcome, how.failure);
@@ -83,10 +79,10 @@ export class BranchGroup {
       this.values[index] = how.value;
       return;
     }
-    const key = fork.type === 'race' ? fork.keys[index] : undefined;
+    const [key] = this.branches[index] as KeyedBranch;
     this.outcome = how.failure === undefined ? { value: { key, value: how.value } } : how;
     const reason =
-      key === undefined
+      fork.type === 'all'
         ? `branch ${index} of job.all() has failed`
         : `branch '${key}' of job.race() has ended first`;
     this.runner.cancelBranches(

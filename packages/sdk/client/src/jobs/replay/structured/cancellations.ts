@@ -90,7 +90,8 @@ export class Cancellations {
 
   private dropTransactions(calls: readonly StepCall[]): void {
     const { steps, writes } = this.context;
-    if (calls.length > 0) writes.dropCalls(new Set(calls));
+    const dropped = new Set<Call | undefined>(calls);
+    if (dropped.size > 0) writes.drop(({ newCall }) => dropped.has(newCall?.()));
     for (const call of calls) steps.interrupted.set(call, (this.byCall.get(call) as Cancellation).error);
   }
 
@@ -113,7 +114,7 @@ export class Cancellations {
     this.hold(call);
     cancellation.newCalls += 1;
     if (cancellation.newCalls > CANCELED_CALLS_MAX)
-      this.context.failJob(
+      this.context.host.failJob(
         canceledError(
           `${cancellation.error.message}, and keeps calling ${describeCall(call)}: let the loop around it throw the error`,
         ),

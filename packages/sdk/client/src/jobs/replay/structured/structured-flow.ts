@@ -23,7 +23,7 @@ import { withCauses } from '../error-causes.js';
 import { StepCall } from '../step-call.js';
 import type { TurnContext, Turns } from '../turns.js';
 import { ignoreIfUnhandled, isCancellation } from '../unhandled.js';
-import { BranchGroup, type BranchRunner, type GroupFork, type Settlement } from './branch-group.js';
+import { BranchGroup, type BranchRunner, type KeyedBranch, type Settlement } from './branch-group.js';
 import { Cancellations } from './cancellations.js';
 import { describeCall, type Fork, Scope, scopeOf } from './scope.js';
 import { ScopeEnds } from './scope-ends.js';
@@ -91,12 +91,6 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     return !isHeld;
   }
 
-  beginDelayed(): boolean {
-    if (!this.hasDelayedCleanups) return false;
-    this.context.react(() => this.context.compensations.begin('all'));
-    return true;
-  }
-
   /** Returns false if the job has ended instead (rule H7). */
   private enter(scope: Scope, call: Call | Fork): boolean {
     const other = scope.conflictOf(call);
@@ -109,11 +103,6 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
         ),
       );
     return other === undefined;
-  }
-
-  /** If it returns false, the call rejects later with the error of its cancellation. */
-  maySettle(call: Call): boolean {
-    return !this.cancellations.holdsFailure(call);
   }
 
   onSettled(call: Call): void {
@@ -129,36 +118,20 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     this.ends.removeCleanup(call);
   }
 
-  race(parent: JobScope | undefined, branches: ReadonlyMap<string, ScopeTask>): Promise<unknown> {
-    const fork: GroupFork = { ...this.newFork(parent, 'race'), keys: [...branches.keys()] };
-    return this.runGroup(parent, fork, [...branches.values()]);
-  }
-
-  all(parent: JobScope | undefined, branches: readonly ScopeTask[], concurrency: number): Promise<unknown> {
-    return this.runGroup(parent, { ...this.newFork(parent, 'all'), concurrency }, branches);
-  }
-
-  private newFork<Type extends Fork['type']>(
+  /** Runs the branches of `job.race()` or `job.all()`. */
+  runBranches(
     parent: JobScope | undefined,
-    type: Type,
-  ): Fork & { readonly type: Type } {
-    this.hasForked = true;
-    return { type, number: ((parent ?? this.root) as Scope).nextNumber(type) };
-  }
-
-  private runGroup(
-    parent: JobScope | undefined,
-    fork: GroupFork,
-    tasks: readonly ScopeTask[],
+    type: 'race' | 'all',
+    branches: readonly KeyedBranch[],
+    concurrency = Infinity,
   ): Promise<unknown> {
-    return this.runFork(parent, fork, (outer, settle) =>
-      new BranchGroup(this, outer, fork, tasks, settle).advance(),
+    return this.runFork(parent, type, (outer, fork, settle) =>
+      new BranchGroup(this, outer, fork, branches, concurrency, settle).advance(),
     );
   }
 
   runNonCancelable(parent: JobScope | undefined, task: ScopeTask): Promise<unknown> {
-    const fork = this.newFork(parent, 'nonCancelable');
-    return this.runFork(parent, fork, (outer, settle) => {
+    return this.runFork(parent, 'nonCancelable', (outer, fork, settle) => {
       const scope = new Scope(outer, fork);
       const { unfinished } = this.context.compensations;
       const onOver = (how: Settlement): void => {
@@ -179,13 +152,15 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
 
   private runFork(
     parent: JobScope | undefined,
-    fork: Fork,
-    run: (outer: Scope, settle: (how: Settlement) => void) => void,
+    type: Fork['type'],
+    run: (outer: Scope, fork: Fork, settle: (how: Settlement) => void) => void,
   ): Promise<unknown> {
     const outer = (parent ?? this.root) as Scope;
+    const fork = { type, number: outer.nextNumber(type) };
+    this.hasForked = true;
     const { promise, resolve, reject } = deferred();
     if (!this.enter(outer, fork)) return promise;
-    run(outer, (how) => {
+    run(outer, fork, (how) => {
       outer.remove(fork);
       if (how.failure === undefined) return resolve(how.value);
       if (isCancellation(how.failure.error)) ignoreIfUnhandled(how.failure.error);
