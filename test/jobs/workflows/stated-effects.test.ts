@@ -113,7 +113,8 @@ for (const [shape, handlerOf] of Object.entries(SHAPES)) {
     const bank = new Bank('charge');
     const queue = await failed(t, bank, inOrder(step('reserve'), handlerOf(t, bank, 'charge')));
     await t.rejects(queue.retry('a', { force: true }), /--from charge$/);
-    await queue.retry('a', { from: 'reserve' });
+    await t.rejects(queue.retry('a', { from: 'reserve' }), /would repeat 'reserve',/);
+    await queue.retry('a', { from: 'reserve', standing: ['reserve'] });
     await paidOnce(t, queue, bank);
   });
 
@@ -158,6 +159,7 @@ t.test(
     await t.rejects(queue.retry('a', { from: 'charge' }), /has undone a step.*--from reserve$/s);
     await t.rejects(queue.retry('a', { from: 'reserve', undone: ['chrage'] }), /no call named 'chrage'/);
     await t.rejects(queue.retry('a', { from: 'reserve', undone: ['charge'], standing: ['charge'] }), /both/);
+    await t.rejects(queue.retry('a', { from: 'reserve', standing: ['charge'] }), /has undone 'charge'/);
     await t.rejects(queue.retry('a', { undone: ['charge'] }), /together with 'from'/);
     await t.rejects(queue.retry('a', { from: 'reserve', undone: 'charge' as never }), /expected a list/);
   },
@@ -175,6 +177,67 @@ t.test('the advice keeps the key of a success that nothing has undone', async (t
   await queue.retry('a', { from: 'reserve', standing: ['charge', 'ship'] });
   await paidOnce(t, queue, bank);
 });
+
+for (const undoes of ['reserve', undefined])
+  t.test(
+    `a charge whose refund was never reached needs a statement, ${undoes ? 'with' : 'without'} undoes`,
+    async (t) => {
+      const bank = new Bank('refund');
+      const failsOnce =
+        (name: string, options?: StepOptions): Task =>
+        (job) =>
+          job.step(name, () => bank.down.size > 0 && raise(new PermanentError('no')), options);
+      const undo = inOrder(failsOnce('release', { undoes }), bank.refund('charge'));
+      const queue = await failed(
+        t,
+        bank,
+        saga(inOrder(step('reserve'), bank.charge, failsOnce('ship')), undo),
+      );
+      const standing = ['reserve', 'ship', 'release'];
+      await t.rejects(queue.retry('a', { from: 'reserve', standing }), /would repeat 'charge',/);
+      await queue.retry('a', { from: 'reserve', standing: [...standing, 'charge'] });
+      await paidOnce(t, queue, bank);
+    },
+  );
+
+t.test('a child that its parent has undone is not retried by itself', async (t) => {
+  const bank = new Bank('charge');
+  const payments = serve(t, bank.charge);
+  const pay: Task = (job) => job.call('pay', payments, null, { id: 'a' });
+  const queue = await failed(t, bank, saga(pay, bank.refund('pay')));
+  for (const options of [{}, { from: 'charge', undone: ['charge'] }])
+    await t.rejects(
+      payments.retry('a', options),
+      new RegExp(`has undone 'pay'.* ${queue.name} a --from pay$`, 's'),
+    );
+  await queue.retry('a', { from: 'pay' });
+  await paidOnce(t, queue, bank);
+});
+
+t.test(
+  'a compensation that throws outside of a step stays due, unless it passes on the failure',
+  async (t) => {
+    const bank = new Bank('charge');
+    const broken = await failed(
+      t,
+      bank,
+      saga(
+        bank.charge,
+        inOrder(async () => raise(new TypeError('bug'))),
+      ),
+    );
+    await t.rejects(broken.drop('a'), /compensation due/);
+    bank.down.add('charge');
+    const rethrown = await failed(t, bank, (job) =>
+      bank
+        .charge(job)
+        .catch((error: unknown) =>
+          job.nonCancelable(inOrder(bank.refund('charge'), async () => raise(error))),
+        ),
+    );
+    await t.resolves(rethrown.drop('a'));
+  },
+);
 
 t.test('a name means the call of the own branch, and an ambiguous one means none', async (t) => {
   const bank = new Bank('charge');
@@ -503,7 +566,10 @@ for (const attempts of [1, 2])
       await queue.signal('a', 'confirmed');
       await reaches(queue, 'failed');
       await t.rejects(queue.retry('a', { force: true }), /--from charge$/);
-      await t.rejects(queue.retry('a', { from: 'charge', standing: ['ship'] }), /would repeat 'charge'/);
+      await t.rejects(
+        queue.retry('a', { from: 'charge', standing: ['ship'] }),
+        /would repeat 'charge'.* was still running/,
+      );
     },
   );
 

@@ -22,7 +22,8 @@ import type { VersionReader } from './job-relatives.js';
 export function compensationDueMessage({ queue, id }: JobName): string {
   return (
     `job '${id}' of queue '${queue}' or one of its descendants has a compensation due, which a deletion would drop, so it was not deleted. ` +
-    "Wait until the job has ended, and retry it if its compensation has failed. To delete it regardless, pass 'force'"
+    "Wait until the job has ended. If its compensation has failed, 'kvctl queue retry' repeats that, or shows the commands to choose from. " +
+    "To delete it regardless, pass 'force' ('--force' in kvctl)"
   );
 }
 

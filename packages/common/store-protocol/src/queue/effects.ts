@@ -88,6 +88,15 @@ export function successesIn({ steps, waits }: StoredHistory): string[] {
   return [...steps.filter(isStepResult).map(callIdOf), ...children.map(({ name }) => name)];
 }
 
+/** The calls that have succeeded and that no step has undone, other than the steps with `undoes`. */
+export function remainingSuccessesIn(history: StoredHistory): string[] {
+  const compensations = history.steps.filter((step) => callEventOf(step)?.undoes).map(callIdOf);
+  const known = undoneIn(history).union(new Set(compensations));
+  return successesIn(history).filter(
+    (id) => !id.startsWith('kvd:') && !withOuterSteps(id).some((each) => known.has(each)),
+  );
+}
+
 function withoutSuccesses(history: StoredHistory, ids: readonly string[]): string[] {
   return ids.length === 0 ? [] : [...new Set(ids).difference(new Set(successesIn(history)))];
 }

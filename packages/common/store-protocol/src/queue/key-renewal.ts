@@ -2,7 +2,8 @@
  * Decides which of the calls that a retry with `from` repeats get new idempotency keys (WORKFLOWS.md, "Effects"). No I/O.
  *
  * Rule J21: a call that has failed gets a new key if somebody has said that its effect is gone, and keeps its key if the operator says that
- *   the effect stands. If nobody has said either, the retry is refused. A call that has succeeded gets a new key, unless it is `standing`.
+ *   the effect stands. If nobody has said either, the retry is refused. So it is for a success if the handler has compensated with `undoes`, or has failed to
+ *   compensate. Any other success gets a new key, unless it is `standing`.
  * Why: under the old key, an effect that is gone would not happen again. Under a new one, an effect that stands would happen twice.
  * Persists: the counts and the standing calls, in a step named `kvd:repetitions`.
  */
@@ -56,7 +57,7 @@ export function keyRenewalOf(
     .filter(({ call, undoes }) => undoes.length > 0 && failed.has(call));
   // What a failed compensation was to undo may or may not be gone.
   const inDoubt = failed.union(new Set(failedCompensations.flatMap(({ undoes }) => undoes)));
-  const gone = undone.union(new Set(operator.undone)).difference(new Set(operator.standing));
+  const gone = undone.union(new Set(operator.undone));
   const statementOn = (id: string): string | undefined =>
     withOuterSteps(id).find((each) => gone.has(each) || operator.standing.includes(each));
 

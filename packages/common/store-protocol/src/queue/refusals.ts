@@ -1,17 +1,11 @@
 /** Words the refusals of a retry, and finds the commands that the operator can type instead (rule R3). No I/O. */
 import type { KvdError } from '@kvd/protocol';
-import { successesIn, undoneIn, unrepeatableCallsIn, withOuterSteps } from './effects.js';
-import {
-  isStepResult,
-  type ListedEvent,
-  listEvents,
-  type StoredHistory,
-  type StoredWait,
-} from './event-history.js';
+import { remainingSuccessesIn, undoneIn, unrepeatableCallsIn, withOuterSteps } from './effects.js';
+import { type ListedEvent, listEvents, type StoredHistory, type StoredWait } from './event-history.js';
 import type { Statements } from './key-renewal.js';
 import type { JobName } from './relatives.js';
 import { cancelRequestIn, isRequestUnanswered, pendingRetryOf, refusal } from './reopen.js';
-import { callEventOf, callIdOf, callsNamedBy } from './step-records.js';
+import { callEventOf, callsNamedBy } from './step-records.js';
 import { CANCEL_REQUEST } from './waits.js';
 
 const NAMES_SHOWN_MAX = 5;
@@ -83,20 +77,12 @@ export class Timeline {
     const declares = (name: string): boolean => {
       const step = this.events[this.positionOf(name)]?.entry.step;
       const { undoes, hasUnknownName } = (step && callEventOf(step)) ?? {};
-      return undoes !== undefined && (!hasUnknownName || isEverySuccessUndone(this.history));
+      // A name that matches no call is misspelled, or its call was not reached. If every success is undone, it does not matter which.
+      return undoes !== undefined && (!hasUnknownName || remainingSuccessesIn(this.history).length === 0);
     };
     const compensations = possibleCompensationsOf(this.history);
     return compensations === undefined || (compensations.length > 0 && compensations.every(declares));
   }
-}
-
-/** A name in `undoes` that matches no call is misspelled, or the handler has not reached that call. If this is true, it does not matter which. */
-function isEverySuccessUndone(history: StoredHistory): boolean {
-  const compensations = history.steps.filter((step) => callEventOf(step)?.undoes).map(callIdOf);
-  const known = undoneIn(history).union(new Set(compensations));
-  return successesIn(history).every(
-    (id) => id.startsWith('kvd:') || withOuterSteps(id).some((each) => known.has(each)),
-  );
 }
 
 /** For a job that has compensated, was canceled, or has thrown an error of its own. `wanted` is the earliest step that the operator has named. */
@@ -143,12 +129,11 @@ export function mustGoBack(job: JobName, history: StoredHistory, wanted?: string
 function standingFrom(timeline: Timeline, history: StoredHistory, from: string | undefined): string[] {
   if (!timeline.declaresAll || (from === CANCEL_REQUEST && isRequestUnanswered(history))) return [];
   const named = new Set(history.steps.flatMap(callsNamedBy));
-  return timeline.events.slice(timeline.positionOf(from ?? '')).flatMap(({ name, entry: { step } }) => {
-    const event = step && isStepResult(step) ? callEventOf(step) : undefined;
-    return event?.type === 'step' && !event.undoes && !named.has(name) && !name.startsWith('kvd:')
-      ? name
-      : [];
-  });
+  const unnamed = new Set(remainingSuccessesIn(history)).difference(named);
+  const later = timeline.events.slice(timeline.positionOf(from ?? ''));
+  return later.flatMap(({ name, entry }) =>
+    entry.step?.event?.type === 'step' && unnamed.has(name) ? name : [],
+  );
 }
 
 /** Names the children and transactions from this call on that have succeeded, and that nothing has undone. */
@@ -183,7 +168,7 @@ export function possibleCompensationsOf(history: StoredHistory): readonly string
 
 /** Rule J21. The calls in `gone` cannot be `standing`. */
 export function needsStatements(
-  job: JobName,
+  { job, history }: { readonly job: JobName; readonly history: StoredHistory },
   retry: Choice & Statements,
   calls: readonly string[],
   gone: readonly string[],
@@ -192,7 +177,7 @@ export function needsStatements(
   const others = calls.filter((name) => !gone.includes(name));
   return {
     job,
-    problem: `would repeat ${listOf(calls)}, whose effect may or may not stand, because no step with 'undoes' has undone it`,
+    problem: `would repeat ${listOf(calls)}, whose effect may or may not stand, because ${causeOfDoubt(history, calls)}`,
     remedy:
       "with each of those in 'undone' if its effect is gone, so that it gets a new idempotency key, " +
       "or in 'standing' if its effect stands or never happened, so that it keeps its key" +
@@ -205,6 +190,13 @@ export function needsStatements(
     ],
     isDeliberate: false,
   };
+}
+
+export function causeOfDoubt({ steps }: StoredHistory, calls: readonly string[]): string {
+  const latest = new Map(steps.map(callEventOf).map((event) => [event?.call, event]));
+  const running = calls.filter((id) => latest.get(id)?.isRunning);
+  if (running.length === 0) return "no step with 'undoes' has undone it";
+  return `${listOf(running)} had timed out and was still running. That request may yet have its effect, so first make sure that it has ended`;
 }
 
 export function childIsGone(job: JobName, history: StoredHistory, { name }: StoredWait): Obstacle {

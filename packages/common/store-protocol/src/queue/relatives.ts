@@ -72,16 +72,22 @@ export class Relatives {
 
   /** The nearest ancestor that was asked to cancel. A child that was called after the request is a compensation, and has none. */
   async canceledAncestorOf(child: JobName): Promise<JobName | undefined> {
-    let job = child;
-    for (let count = 0; count < ANCESTORS_MAX; count += 1) {
-      const link = parseRecordJson((await this.valueOf(linkKey(job))) ?? '');
-      const { queue, id, name } = (link ?? {}) as Record<string, unknown>;
-      if (typeof queue !== 'string' || typeof id !== 'string' || typeof name !== 'string') return undefined;
-      job = { queue, id };
-      const [request, call] = await Promise.all([this.waitOf(job, CANCEL_REQUEST), this.waitOf(job, name)]);
+    for await (const { call, ...job } of this.ancestorsOf(child)) {
+      const request = await this.waitOf(job, CANCEL_REQUEST);
       if (request?.endMs !== undefined) return (call?.sinceMs ?? 0) <= request.endMs ? job : undefined;
     }
     return undefined;
+  }
+
+  /** The nearest comes first. `call` is its wait that leads to the job, or null if that may not be read. */
+  async *ancestorsOf(job: JobName): AsyncGenerator<JobName & { readonly call: StoredWait | null }> {
+    for (let count = 0, child = job; count < ANCESTORS_MAX; count += 1) {
+      const link = parseRecordJson((await this.valueOf(linkKey(child))) ?? '');
+      const { queue, id, name } = (link ?? {}) as Record<string, unknown>;
+      if (typeof queue !== 'string' || typeof id !== 'string' || typeof name !== 'string') return;
+      child = { queue, id };
+      yield { ...child, call: await this.waitOf(child, name) };
+    }
   }
 
   /** The children of those among `waits` that have failed. Each is returned once by this object. */

@@ -14,7 +14,9 @@ import {
   type Effects,
   isDeletedChild,
   readEffects,
+  remainingSuccessesIn,
   successesIn,
+  undoneIn,
   unrepeatableCallsIn,
   withOuterSteps,
 } from './effects.js';
@@ -31,6 +33,7 @@ import { type KeyRenewal, keyRenewalOf, type Statements } from './key-renewal.js
 import { compensationsOf, mayHaveToCompensate, requestInForce } from './pending-retry.js';
 import { QueueKeys } from './queue-changes.js';
 import {
+  causeOfDoubt,
   childIsGone,
   listOf,
   mustGoBack,
@@ -56,7 +59,7 @@ import {
   retryOf,
   storeRetry,
 } from './reopen.js';
-import { callEventOf, callIdOf, type ReopenedCalls, type RetryEvent } from './step-records.js';
+import { callEventOf, callIdOf, NO_CALLS, type ReopenedCalls, type RetryEvent } from './step-records.js';
 import { CANCEL_REQUEST, waitKey } from './waits.js';
 
 /** How `prepareRetry()` reaches a queue. */
@@ -156,8 +159,9 @@ async function isSkippedChild({ read, keys }: RetryAccess, job: JobName, failure
 /** Returns null if the job is skipped. */
 async function operationsFor(failed: FailedJob, mode: RetryMode): Promise<TxnOperation[] | null> {
   const { job, history } = failed;
-  if (mode.type === 'from') return goBack(failed, mode);
   const request = cancelRequestIn(history);
+  if (request === undefined || (mode.type === 'from' && mode.revokes)) await checkNotUndone(failed);
+  if (mode.type === 'from') return goBack(failed, mode);
   const forced = mode.type === 'force' ? forcedRetryOf(history) : undefined;
   const retry = forced ?? retryOf(history);
   if (forced !== undefined && new Timeline(history).hasUndoneAnything)
@@ -171,6 +175,16 @@ async function operationsFor(failed: FailedJob, mode: RetryMode): Promise<TxnOpe
   return isStored || (!forced && retry.steps.length + retry.waits.length === 0)
     ? []
     : storeRetry(job, history, retry);
+}
+
+/** Rule J21: a child must not go on to cause an effect that one of its ancestors has undone. */
+async function checkNotUndone({ job, access, relatives }: FailedJob): Promise<void> {
+  for await (const { call, ...ancestor } of relatives.ancestorsOf(job)) {
+    if (call?.outcome !== 'failed') continue;
+    const history = await readHistory(access.read, new QueueKeys(ancestor.queue), ancestor.id);
+    if (undoneIn(history).has(call.name))
+      throw refusalFor(job, { ...mustGoBack(ancestor, history), problem: `has undone '${call.name}'` });
+  }
 }
 
 async function obstacleToResuming(failed: FailedJob, retry: RetryEvent): Promise<Obstacle | undefined> {
@@ -209,7 +223,7 @@ async function obstacleToCompensating(
       ? undefined
       : { ...canceled, problem: 'was canceled, and no compensation has failed', isDeliberate: true };
   const problem =
-    `was canceled, and has no compensation to repeat. But ${listOf(doubts)} failed, may have had an effect, and no step with 'undoes' has undone that. ` +
+    `was canceled, and has no compensation to repeat. But ${listOf(doubts)} failed, may have had an effect, and ${causeOfDoubt(history, doubts)}. ` +
     "Check it, and then drop the job with 'force'";
   return { ...canceled, problem, isDeliberate: false };
 }
@@ -222,9 +236,7 @@ async function goBack(failed: FailedJob, mode: RetryFrom): Promise<TxnOperation[
   const forgotten = outcomesFrom(job, history, mode.from, isParent);
   const revokes = forgotten.waits.some(({ name }) => name === CANCEL_REQUEST);
   checkStart(job, history, mode, revokes);
-  // A handler that says what it undoes has left the rest standing.
-  const declares = forgotten.steps.some((step) => callEventOf(step)?.undoes);
-  const inDoubt = effects.failed.union(new Set(declares ? unrepeatableCallsIn(forgotten) : []));
+  const inDoubt = effects.failed.union(new Set(successesInDoubt(history, forgotten)));
   const unfollowed = unfollowedIn(history).intersection(effects.failed).difference(effects.undone);
   const standing = [...mode.standing, ...unfollowed.difference(new Set(mode.undone))];
   const renewal = keyRenewalOf(history, forgotten, { ...effects, failed: inDoubt }, { ...mode, standing });
@@ -245,6 +257,20 @@ async function goBack(failed: FailedJob, mode: RetryFrom): Promise<TxnOperation[
     ...deletions,
     ...kept.map((child) => keepChild(access, job, child)),
     ...forget(job, history, steps, waits, mode.from),
+  ];
+}
+
+/** A handler that says what it undoes has left the rest standing, and one whose compensation has failed may have. */
+function successesInDoubt(history: StoredHistory, forgotten: StoredHistory): string[] {
+  const { hasUndoes, compensations: { steps, waits } = NO_CALLS } = retryOf(history);
+  const declares = forgotten.steps.some((step) => callEventOf(step)?.undoes);
+  if (!declares && !(hasUndoes && steps.length + waits.length > 0)) return [];
+  // A step that has compensated without `undoes` will undo new effects, and so gets a new key.
+  const reactions = new Set(possibleCompensationsOf(history));
+  const isReaction = (id: string): boolean => withOuterSteps(id).some((each) => reactions.has(each));
+  return [
+    ...unrepeatableCallsIn(forgotten),
+    ...remainingSuccessesIn(history).filter((id) => !isReaction(id)),
   ];
 }
 
@@ -306,7 +332,7 @@ function checkStart(job: JobName, history: StoredHistory, mode: RetryFrom, revok
 async function checkStatements(
   { job, history, relatives }: FailedJob,
   mode: RetryFrom,
-  { children }: Effects,
+  { children, undone }: Effects,
   { repeated, renewed, unanswered }: KeyRenewal,
 ): Promise<{ readonly kept: readonly Child[]; readonly deletions: readonly TxnOperation[] }> {
   const unknown = [...mode.undone, ...mode.standing].find((name) => !repeated.has(name));
@@ -314,6 +340,9 @@ async function checkStatements(
     throw refusal(
       `a retry of job '${job.id}' from '${mode.from}' repeats no call named '${unknown}'. Nothing was done`,
     );
+  const denied = mode.standing.find((name) => undone.has(name));
+  if (denied !== undefined)
+    throw refusal(`a step has undone '${denied}', so it cannot be 'standing'. Nothing was done`);
   const calls = history.waits.filter((wait) => typeOfWait(wait) === 'child').map(({ name }) => name);
   const steps = new Set(history.steps.map(callIdOf));
   const gone = [
@@ -325,7 +354,7 @@ async function checkStatements(
     throw refusal(
       `'${lost}' is a transaction that has committed, or a child that is done or gone. Its effect would happen again, so it cannot be 'standing'. Nothing was done`,
     );
-  if (unanswered.length > 0) throw refusalFor(job, needsStatements(job, mode, unanswered, gone));
+  if (unanswered.length > 0) throw refusalFor(job, needsStatements({ job, history }, mode, unanswered, gone));
   const existing = [...children.values()].filter(({ wait, isGone }) => repeated.has(wait.name) && !isGone);
   const replaced = existing.filter(({ wait }) => renewed.has(wait.name));
   // Only its link shows that the job with this id is the child.

@@ -85,7 +85,7 @@ export interface RetryOptions extends MutationOptions {
    * only what has failed runs again.
    *
    * - A step that had succeeded runs again with a new `idempotencyKey`. A transaction commits again, and a child that was done is added again.
-   *   If the retry goes back across a step with `undoes`, those two must have been undone by such a step, or be in `undone`.
+   *   If the retry goes back across a step with `undoes` or a failed compensation, each success that no step has undone must be in `undone` or `standing`.
    * - A step or a child that had failed gets new keys if a step with `undoes` has undone it. Any other must be in `undone` or `standing`.
    * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
    * - A canceled job stays canceled, unless the outcome is `kvd:cancel`. An earlier outcome is refused without `revoke`.
@@ -94,7 +94,7 @@ export interface RetryOptions extends MutationOptions {
   readonly from?: string | undefined;
   /** The calls that `from` repeats and whose effects are gone. A step gets a new `idempotencyKey`, and a child is replaced. Default: none. */
   readonly undone?: readonly string[] | undefined;
-  /** The calls that `from` repeats and whose effects stand, or never happened. A step keeps its key, and a failed child continues. Default: none. */
+  /** The calls that `from` repeats and whose effects stand, or never happened. A step keeps its key, and a failed child continues. It cannot name what a step has undone. Default: none. */
   readonly standing?: readonly string[] | undefined;
   /** Lets a `from` that precedes a request to cancel revoke that request, so that the job runs again. Default: such a retry is refused. */
   readonly revoke?: 'kvd:cancel' | undefined;

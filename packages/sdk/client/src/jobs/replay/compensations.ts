@@ -7,9 +7,10 @@
  */
 import { callEventOf, standingIn, type StoredHistory, undoneIn, withOuterSteps } from '@kvd/store-protocol';
 import { clearTimeout, setTimeout } from '@kvd/socket';
-import { type Call, FINISH_STEP, type JobScope, quoted } from './call.js';
+import { type Call, type Failure, FINISH_STEP, type JobScope, quoted } from './call.js';
 import type { CallLog } from './call-log.js';
 import type { Statement, StepCall } from './step-call.js';
+import { isCancellation } from './unhandled.js';
 
 /** How long a compensation waits for the function of a step that has timed out, which may never end. */
 const OVERDUE_STEP_WAIT_MS = 10_000;
@@ -20,7 +21,7 @@ interface CompensationsContext {
 }
 
 export class Compensations {
-  /** The functions of `job.nonCancelable()` and the compensating calls that are under way, and those calls that have failed (rule J22). */
+  /** The functions of `job.nonCancelable()` and the compensating calls that are under way, and those that have failed (rule J22). */
   readonly unfinished = new Set<Call | JobScope>();
   /** See `RetryEvent.standing`. */
   standing = new Set<string>();
@@ -90,6 +91,14 @@ export class Compensations {
     const hasFailed = call.failure !== undefined && call.loss === undefined && call.name !== FINISH_STEP;
     if (call.isCompensation && hasFailed) this.unfinished.add(call);
     else this.unfinished.delete(call);
+  }
+
+  /** A function that throws an error of its own stays unfinished. The failure of a call counts by itself. */
+  onOver(scope: JobScope, failure: Failure | undefined): void {
+    const isOfCall = (call: Call): boolean =>
+      call.failure !== undefined && call.failure.error === failure?.error;
+    if (!failure || isCancellation(failure.error) || this.context.calls.calls.some(isOfCall))
+      this.unfinished.delete(scope);
   }
 
   track(id: string, running: Promise<unknown>): void {

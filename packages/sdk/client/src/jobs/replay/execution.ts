@@ -15,14 +15,7 @@ import {
   type WaitTarget,
 } from '@kvd/store-protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
-import {
-  type Call,
-  type CallIdentity,
-  type JobScope,
-  replayError,
-  SKIPPED_STEP,
-  THREW_STEP,
-} from './call.js';
+import { Call, type CallIdentity, type JobScope, replayError, SKIPPED_STEP, THREW_STEP } from './call.js';
 import { CallIds } from './call-ids.js';
 import { CallLog } from './call-log.js';
 import { Compensations } from './compensations.js';
@@ -264,13 +257,15 @@ export class Execution implements TurnContext {
       }
       const { steps: failedSteps, waits: failedWaits } = event.compensations ?? NO_CALLS;
       const hasCompensated = event.isCanceled === true && failedSteps.length + failedWaits.length === 0;
-      const isIncomplete = hasCompensated && (flow.hasFailedCleanup(thrown) || skipped.length > 0);
+      const { unfinished } = this.compensations;
+      const hasFailedFunction = unfinished.values().some((each) => !(each instanceof Call));
+      const isIncomplete = hasCompensated && (hasFailedFunction || skipped.length > 0);
       // A handler of work() may have effects outside of its steps. That of kvctl has none.
       const isCanceled =
         options.mayWait &&
         hasCompensated &&
         !isIncomplete &&
-        this.compensations.unfinished.size === 0 &&
+        unfinished.size === 0 &&
         withCauses(thrown).values().some(isCancellation);
       const stored: RetryEvent = {
         ...event,

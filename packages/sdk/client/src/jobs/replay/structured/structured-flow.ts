@@ -133,9 +133,9 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   runNonCancelable(parent: JobScope | undefined, task: ScopeTask): Promise<unknown> {
     return this.runFork(parent, 'nonCancelable', (outer, fork, settle) => {
       const scope = new Scope(outer, fork);
-      const { unfinished } = this.context.compensations;
+      const { compensations } = this.context;
       const onOver = (how: Settlement): void => {
-        unfinished.delete(scope);
+        compensations.onOver(scope, how.failure);
         if (how.failure !== undefined && !isCancellation(how.failure.error)) {
           this.cleanupErrors.add(ignoreIfUnhandled(how.failure.error));
           this.ends.onCleanupFailed(outer, how.failure);
@@ -143,10 +143,10 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
         settle(how);
       };
       this.ends.addCleanup(scope);
-      unfinished.add(scope);
+      compensations.unfinished.add(scope);
       const begin = (): void => this.runScope(scope, task, () => undefined, onOver);
       // The function must see the AsyncLocalStorage values of its call.
-      this.context.compensations.beginAfter(() => outer.hasPendingEffect, AsyncResource.bind(begin));
+      compensations.beginAfter(() => outer.hasPendingEffect, AsyncResource.bind(begin));
     });
   }
 
@@ -267,13 +267,6 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     else ends.deferEnd(end);
     context.schedule();
     return true;
-  }
-
-  /** True if a function of `job.nonCancelable()` has thrown this error, or one that it hides. */
-  hasFailedCleanup(thrown: unknown): boolean {
-    return [...withCauses(thrown), ...this.hiddenErrors].some(
-      (error) => this.cleanupErrors.has(error) && !isCancellation(error),
-    );
   }
 
   get hasDeferredEnd(): boolean {
