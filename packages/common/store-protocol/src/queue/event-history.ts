@@ -140,18 +140,14 @@ export function parseStoredWait(name: string, record: string, revision?: number)
 
 const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0;
 const isText = (value: unknown): boolean => typeof value === 'string';
+const isSet = (value: unknown): boolean => value === true;
 const WAIT_FIELDS = new Map<string, (value: unknown) => boolean>([
-  ...['endMs', 'sequence', 'before', 'sentMs', 'number', 'sinceMs', 'untilMs', 'revision'].map(
+  ...['endMs', 'sequence', 'before', 'sentMs', 'number', 'sinceMs', 'untilMs'].map(
     (field) => [field, isCount] as const,
   ),
-  ['endRevision', isCount],
-  ['moveRevision', isCount],
+  ...['revision', 'endRevision', 'moveRevision'].map((field) => [field, isCount] as const),
   ['outcome', (value) => WAIT_OUTCOMES.includes(value as WaitOutcome)],
-  ['reopened', (value) => value === true],
-  ['final', (value) => value === true],
-  ['direct', (value) => value === true],
-  ['afterFailure', (value) => value === true],
-  ['idle', (value) => value === true],
+  ...['reopened', 'final', 'direct', 'afterFailure', 'idle'].map((field) => [field, isSet] as const),
   ['canceledBy', (value) => value === 'parent' || value === 'client'],
   ['cause', isText],
   ['signal', isText],

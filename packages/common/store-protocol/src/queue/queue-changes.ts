@@ -277,26 +277,17 @@ export class QueueKeys {
    */
   private reopenSchedule(id: string, stored: string | undefined): readonly TxnParts[] {
     if (stored === undefined || !hasScheduleEnded(stored)) return [];
-    const key = Buffer.from(this.keyOf('schedule', id));
-    return [
-      txn(
-        [{ key, target: 'value', comparison: '=', value: Buffer.from(stored) }],
-        ...this.deletes(id, 'said'),
-      ),
-    ];
+    const { key, value } = op.put(this.keyOf('schedule', id), stored);
+    return [txn([{ key, target: 'value', comparison: '=', value }], op.delete(this.keyOf('said', id)))];
   }
 
   unschedule(id: string): TxnParts {
-    return txn([this.has('schedule', id)], ...this.deletes(id, 'schedule', 'scheduled', 'said'));
+    const kinds = ['schedule', 'scheduled', 'said'] as const;
+    return txn([this.has('schedule', id)], ...kinds.map((kind) => op.delete(this.keyOf(kind, id))));
   }
 
-  /** The operations that delete the key `KIND/ID` for each of the kinds. */
-  deletes(id: string, ...kinds: readonly QueueKeyKind[]): readonly TxnOperation[] {
-    return kinds.map((kind) => op.delete(this.keyOf(kind, id)));
-  }
-
-  /** The condition that the key `KIND/ID` exists or, with `exists` false, that it does not. */
-  private has(kind: QueueKeyKind, id: string, exists = true): Compare {
-    return { key: Buffer.from(this.keyOf(kind, id)), target: 'exists', exists };
+  /** The condition that the key `KIND/ID` exists. */
+  private has(kind: QueueKeyKind, id: string): Compare {
+    return { key: Buffer.from(this.keyOf(kind, id)), target: 'exists', exists: true };
   }
 }

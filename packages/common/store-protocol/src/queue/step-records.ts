@@ -166,6 +166,11 @@ export function callEventOf({ event }: StepRecord): CallEvent | undefined {
   return event?.type === 'retry' ? undefined : event;
 }
 
+/** The event of a retry that has been carried out, and that lets the handler pass over earlier outcomes. */
+export function appliedRetryOf({ name, event }: StepRecord): RetryEvent | undefined {
+  return name === RETRY_STEP && event?.type === 'retry' && event.isApplied ? event : undefined;
+}
+
 /** The ids of the calls that the step's option `undoes` names, whether or not they had ended. */
 export function callsNamedBy(step: StepRecord): string[] {
   const { undoes = [], mayUndo = [] } = callEventOf(step) ?? {};

@@ -2,7 +2,7 @@
  * The jobs of one transaction branch: what the branch has done to each so far. The queues' in-memory indexes do not see
  * the branch's changes, so the operations on jobs look here first.
  */
-import { JOB_WAITS_MAX, type TxnOperationResult, type WaitOutcome } from '@kvd/store-protocol';
+import { JOB_WAITS_MAX, type JobName, type TxnOperationResult, type WaitOutcome } from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';
@@ -89,10 +89,7 @@ export const TOO_MANY_WAITS = errorResult(
 );
 
 /** Aborts a transaction in which an operation with `required` has had no effect. */
-export function requirementFailed(
-  { queue, id }: { readonly queue: string; readonly id: string },
-  reason: string,
-): ErrorResult {
+export function requirementFailed({ queue, id }: JobName, reason: string): ErrorResult {
   return errorResult('KVD_CONDITION_FALSE', `job '${id}' of queue '${queue}' ${reason}; nothing was changed`);
 }
 

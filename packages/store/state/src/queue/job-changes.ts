@@ -25,7 +25,6 @@ import {
   type GroupMember,
   type RunningJob,
   stateKeyOf,
-  type SuspendedJob,
   type Suspension,
 } from './indexed-job.js';
 import { surround } from './job-record.js';
@@ -208,17 +207,6 @@ export function reportedFailure(record: Uint8Array): Buffer {
   const fields = jsonMembers(asBuffer(record).toString('latin1'));
   fields.delete('unreported');
   return Buffer.from(joinJsonMembers(fields), 'latin1');
-}
-
-/** Returns the changes that put a suspended job back into its queue. `dueMs` is 0 if it may start at once. */
-export function changesOfResume(
-  job: SuspendedJob,
-  position: QueuePosition,
-  dueMs: number,
-  rules: QueueRules,
-): readonly KeyChange[] {
-  const changes: KeyChange[] = [[stateKeyOf(job), null], queueEntryOf(job.id, position, dueMs)];
-  return rules.tracksHandlers ? [...changes, [`resume/${job.id}`, resumeValue(job)]] : changes;
 }
 
 /** The value of `resume/ID`. */

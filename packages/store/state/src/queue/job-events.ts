@@ -19,7 +19,7 @@ import { modRevisionOf } from '../kv/kv-record.js';
 import { cancelRequestAfter } from './cancel-request.js';
 import { refusalOfDeletion } from './due-compensations.js';
 import { freePosition } from './free-position.js';
-import type { IndexedJob, RunningJob, SuspendedJob } from './indexed-job.js';
+import { type IndexedJob, type RunningJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
 import {
   type BranchJobs,
   type JobBranch,
@@ -31,12 +31,13 @@ import {
 } from './job-branch.js';
 import {
   changesOfMove,
-  changesOfResume,
   deletesJob,
   type KeyChange,
   type Move,
   type MovedJob,
+  queueEntryOf,
   reportedFailure,
+  resumeValue,
 } from './job-changes.js';
 import type { AttemptOutcome } from './job-outcomes.js';
 import { parseJobOptions } from './job-record.js';
@@ -355,8 +356,10 @@ export class JobEvents {
     const job = queue.suspended.get(target.id) as SuspendedJob;
     const position = freePosition(queue, job.position, numbers);
     if (!('rank' in position)) return position;
-    const changes = changesOfResume(job, position, delayMs === 0 ? 0 : wallMs + delayMs, queues.rules);
-    return this.jobs.write(target, [...before, ...changes]) ?? (delayMs === 0 ? 'waiting' : 'delayed');
+    const entry = queueEntryOf(job.id, position, delayMs === 0 ? 0 : wallMs + delayMs);
+    const changes: KeyChange[] = [...before, [stateKeyOf(job), null], entry];
+    if (queues.rules.tracksHandlers) changes.push([`resume/${job.id}`, resumeValue(job)]);
+    return this.jobs.write(target, changes) ?? (delayMs === 0 ? 'waiting' : 'delayed');
   }
 
   private requestCancel(target: Target, queue: QueueIndex, job: IndexedJob, isFinal: boolean): Applied {

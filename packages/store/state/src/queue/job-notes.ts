@@ -67,10 +67,9 @@ export function notesForWorker(
 ): Uint8Array {
   // `storedSteps` and `crashes` are null if the job has no such keys.
   const { hasNotes, steps: storedSteps, crashes } = queue.extras.get(id);
-  const storedNotes = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : EMPTY;
-  const hasNothingToAdd = storedSteps === null && crashes === null && !queue.waits.hasKeysOf(id);
-  if (hasNothingToAdd && !mayContainComputedFields(storedNotes)) return storedNotes;
+  if (!hasNotes && storedSteps === null && crashes === null && !queue.waits.hasKeysOf(id)) return EMPTY;
 
+  const storedNotes = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : EMPTY;
   const fields = commonFieldsOf(queue, id, storedNotes, valueOf);
   if (crashes !== null) fields.set('crashes', JSON.stringify(crashes));
   const parent = queue.waits.parentOf(id);
@@ -178,11 +177,6 @@ function waitsJson(
     ]);
   }
   return joinJsonMembers(members);
-}
-
-/** A quick text search, which saves parsing the notes in the common case. */
-function mayContainComputedFields(storedNotes: Buffer): boolean {
-  return storedNotes.length > 0 && COMPUTED_FIELDS.some((name) => storedNotes.includes(`"${name}"`));
 }
 
 /** Adds the values of the step keys, each `{"name":…,"result":…}`, to the `steps` object found in `notes/ID`. */

@@ -182,8 +182,9 @@ function jobsOfWorker(
   let bytes = 0;
   for (const [{ id, claim }, ended] of assigned.slice(0, WORKER_CONCURRENCY_MAX)) {
     const read = (withContents: boolean): StoredJob | null => {
-      if (ended.length > 0) return reader.readEndedWaits(id, ended, withContents);
-      return reader.read(id, withContents && claim > seenRevision ? 'for its worker' : 'no contents');
+      const job = reader.read(id, withContents && claim > seenRevision ? 'for its worker' : 'no contents');
+      const readValue = withContents ? (key: string) => reader.valueOf(key) : null;
+      return job && ended.length > 0 ? { ...job, notes: notesOfEndedWaits(id, ended, readValue) } : job;
     };
     let job = bytes <= PAGE_BYTES_MAX ? read(true) : null;
     bytes += job === null ? 0 : bytesOf(job);
@@ -210,13 +211,6 @@ class JobReader {
     private readonly model: StateModel,
     readonly queue: QueueIndex,
   ) {}
-
-  readEndedWaits(id: string, waits: readonly EndedWait[], withContents: boolean): StoredJob | null {
-    const job = this.read(id, 'no contents');
-    return (
-      job && { ...job, notes: notesOfEndedWaits(id, waits, withContents ? (key) => this.valueOf(key) : null) }
-    );
-  }
 
   /** Returns null if the job does not exist. */
   read(id: string, detail: JobDetail): StoredJob | null {
@@ -304,7 +298,7 @@ class JobReader {
    * Returns the value of a key relative to the queue's prefix. It is empty if the key is missing or the value is too
    * large to send. In clusters without capability `strict-queues`, a schedule can add such a large job.
    */
-  private valueOf(key: string): Uint8Array {
+  valueOf(key: string): Uint8Array {
     const record = this.model.keySpace.lookup(prefixOf(this.queue.name) + key);
     const value = record === null ? EMPTY : valueOf(record);
     return value.length <= VALUE_BYTES_MAX ? value : EMPTY;

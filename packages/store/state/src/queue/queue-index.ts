@@ -370,6 +370,7 @@ export class QueueIndex {
 
   /** Indexes the new record of the key `KIND/REST`. A null record means that the key was deleted. */
   update({ kind, rest }: QueueKey, record: KvRecord | null): void {
+    const revision = record === null ? 0 : modRevisionOf(record);
     switch (kind) {
       // REST is a position, and the value is a job id.
       case 'ready':
@@ -377,7 +378,7 @@ export class QueueIndex {
         const key = parsePendingKey(kind, rest);
         if (key === null) return;
         const id = parseValue(record, keyText);
-        const previousId = this.pending.set(key, id, record === null ? 0 : modRevisionOf(record));
+        const previousId = this.pending.set(key, id, revision);
         this.resuming.onStateChanged(previousId);
         this.resuming.onStateChanged(id);
         this.groups.onStateChanged(previousId);
@@ -387,7 +388,7 @@ export class QueueIndex {
       // REST is a job id.
       case 'running':
         this.groups.onStateChanged(rest);
-        return this.updateRunning(rest, record && parseRunning(rest, valueOf(record), modRevisionOf(record)));
+        return this.updateRunning(rest, record && parseRunning(rest, valueOf(record), revision));
       case 'suspended':
         this.groups.onStateChanged(rest);
         return this.updateSuspended(rest, record && parseSuspended(rest, valueOf(record)));
@@ -395,7 +396,7 @@ export class QueueIndex {
         return this.resuming.set(rest, record && suspensionIn(parseJsonFields(valueOf(record))));
       case 'failed':
         this.groups.onStateChanged(rest);
-        return this.updateFailed(rest, record && parseFailed(rest, valueOf(record), modRevisionOf(record)));
+        return this.updateFailed(rest, record && parseFailed(rest, valueOf(record), revision));
       case 'done':
         this.done.set(rest, record && parseDone(rest, valueOf(record)));
         this.refreshRetention(rest);
@@ -403,13 +404,9 @@ export class QueueIndex {
         this.waits.onDoneChanged(rest);
         return this.extras.update(rest, { hasDone: record !== null });
       case 'group':
-        return this.groups.set(
-          rest,
-          record && parseGroupMember(rest, valueOf(record)),
-          record === null ? 0 : modRevisionOf(record),
-        );
+        return this.groups.set(rest, record && parseGroupMember(rest, valueOf(record)), revision);
       case 'parent':
-        this.waits.setLink(rest, record && parseParent(valueOf(record), modRevisionOf(record)));
+        this.waits.setLink(rest, record && parseParent(valueOf(record), revision));
         return this.refreshRetention(rest);
       case 'error':
         return this.extras.update(rest, { hasError: record !== null });
@@ -438,7 +435,7 @@ export class QueueIndex {
       case 'wait': {
         const key = parseWaitKey(rest);
         if (key === null) return;
-        const wait = record && parseWait(key, valueOf(record), modRevisionOf(record));
+        const wait = record && parseWait(key, valueOf(record), revision);
         this.waits.setWait(key, wait);
         return this.waits.setWithdrawn(key, wait === null && parseValue(record, parseWithdrawnWait) !== null);
       }
@@ -453,7 +450,7 @@ export class QueueIndex {
         return this.workers.update(rest, {
           isRegistered: record !== null && leaseOf(record) !== 0,
           ...parseWorker(record && valueOf(record)),
-          modRevision: record === null ? 0 : modRevisionOf(record),
+          modRevision: revision,
         });
       // The worker has started the handlers of all jobs dispatched to it up to this revision.
       case 'started':

@@ -52,10 +52,10 @@ export interface CancelRequest {
 /** What the other parts need of the handler's branches and cancellations (structured/structured-flow.ts). */
 export interface ControlFlow {
   readonly cancelRequest: CancelRequest;
+  readonly cancellations: { recordInterrupted(): void };
   readonly hasWork: boolean;
   hasLost(call: Call): boolean;
   onCancelRequest(): void;
-  beforeWrites(): void;
   takeTurn(): boolean;
   needsRecheck(): boolean;
 }

@@ -1,13 +1,12 @@
 /** Hands the outcomes that the cluster has stored to the parts of an execution: first the history, then each wait that ends. No I/O. */
 import {
+  appliedRetryOf,
   backoffWaitsOf,
   CANCEL_REQUEST,
   cutOffCallsIn,
   type HistoryEntry,
   orderedEntries,
   repetitionsIn,
-  RETRY_STEP,
-  type RetryEvent,
   type StoredHistory,
   type StoredWait,
 } from '@kvd/store-protocol';
@@ -39,12 +38,11 @@ export class HistoryFeed {
     this.context.compensations.load(history);
     this.check.onLoaded(history);
     const entries = orderedEntries(history);
-    const lastRetry = entries.findLastIndex(
-      ({ step }) => step?.name === RETRY_STEP && step.event?.type === 'retry' && step.event.isApplied,
-    );
+    const retries = entries.map(({ step }) => step && appliedRetryOf(step));
+    const lastRetry = retries.findLastIndex((retry) => retry !== undefined);
     this.check.hasRetried = lastRetry >= 0;
     // The record of a retry comes as early as it can, and so precedes the waits that ended after the last step.
-    const { lastSequence = 0 } = (entries[lastRetry]?.step?.event ?? {}) as Partial<RetryEvent>;
+    const { lastSequence = 0 } = retries[lastRetry] ?? {};
     for (const [index, entry] of entries.entries()) {
       const isAfterRetry = index > lastRetry && (entry.wait === undefined || entry.sequence > lastSequence);
       this.loadEntry(entry, history, isAfterRetry, backoffs);

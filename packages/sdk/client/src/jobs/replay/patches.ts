@@ -8,9 +8,9 @@
  *   a handler ignores, so that it can still take the job.
  */
 import {
+  appliedRetryOf,
   CALL_RECORD_PREFIX,
   PATCH_STEP_PREFIX,
-  RETRY_STEP,
   type StoredStep,
   withOuterSteps,
 } from '@kvd/store-protocol';
@@ -55,12 +55,8 @@ export class Patches {
   load(step: StoredStep, steps: readonly StoredStep[]): boolean {
     const { name } = step;
     if (!name.startsWith(PATCH_STEP_PREFIX)) return false;
-    const mayPassOver = ({ name: record, event }: StoredStep): boolean =>
-      record === RETRY_STEP &&
-      event?.type === 'retry' &&
-      event.isApplied &&
-      event.laterPatches?.includes(name) !== false;
-    const isRequired = !steps.slice(steps.indexOf(step)).some(mayPassOver);
+    const retries = steps.slice(steps.indexOf(step)).flatMap((each) => appliedRetryOf(each) ?? []);
+    const isRequired = retries.every(({ laterPatches }) => laterPatches?.includes(name) === false);
     if (!this.stored.has(name)) this.stored.set(name, this.context.order.append(name, 'step', isRequired));
     return true;
   }

@@ -16,7 +16,7 @@ import type { StepAttempt } from './step-options.js';
 const runningScope = new AsyncLocalStorage<StepScope>();
 
 class Numbering {
-  private readonly taken = new Set<string>();
+  readonly taken = new Set<string>();
   /** For each name, the number at which the search for a free number starts. All lower numbers are taken. */
   private readonly nextNumber = new Map<string, number>();
 
@@ -33,10 +33,6 @@ class Numbering {
     const number = id === name ? 1 : Number(id.slice(name.length + 1));
     this.taken.delete(id);
     this.nextNumber.set(name, Math.min(number, this.nextNumber.get(name) ?? number));
-  }
-
-  has(id: string): boolean {
-    return this.taken.has(id);
   }
 }
 
@@ -92,7 +88,7 @@ export class StepScope {
   }
 
   hasCall(name: string): boolean {
-    return this.ids?.has(name) === true;
+    return this.ids?.taken.has(name) === true;
   }
 
   errorsOf(storedId: string): readonly unknown[] {

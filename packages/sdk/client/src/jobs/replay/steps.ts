@@ -40,14 +40,6 @@ import { tracedWrite } from './traced-write.js';
 import { ignoreIfUnhandled } from './unhandled.js';
 import type { Write } from './write-queue.js';
 
-interface AttemptIds {
-  readonly name: string;
-  readonly id: string;
-  /** The prefix of the ids of nested steps. */
-  readonly scopeId: string;
-  readonly attempt: number;
-}
-
 /** An upper bound for an error, the event and the framing of a record. */
 const RECORD_OVERHEAD_BYTES = 1_024;
 const BACKOFF_NAME_MAX = 100;
@@ -285,20 +277,14 @@ export class Steps {
   }
 
   private async run(call: StepCall, request: StepRequest & { type: 'step' }): Promise<void> {
-    const { options, scope, host } = this.context;
+    const { options, scope } = this.context;
     // In work(), the next call after an error counts as its retry, and continues with its nested steps.
     const scopeId = options.isWorkflow ? call.id : call.storedId;
-    const ids = {
-      name: call.name,
-      id: call.id,
-      scopeId,
-      attempt: options.isWorkflow ? call.attempt : host.dispatch.assigned.attempt,
-    };
     const startMs = performance.now();
     let returned: unknown;
     call.hasBegun = true;
     try {
-      returned = await this.runFunction(scope, ids, request, call);
+      returned = await this.runFunction(scope, call, scopeId, request, call);
     } catch (error) {
       return this.onAttemptFailed(call, request.options, error);
     } finally {
@@ -310,19 +296,22 @@ export class Steps {
     if (result !== undefined) this.context.writes.add(this.successWrite(call, result));
   }
 
+  /** `scopeId` is the prefix of the ids of nested steps. */
   private async runFunction(
     scope: StepScope,
-    { name, id, scopeId, attempt: number }: AttemptIds,
+    { name, id }: Pick<StepCall, 'name' | 'id'>,
+    scopeId: string,
     { task, options }: StepRequest & { type: 'step' },
     call?: StepCall,
   ): Promise<unknown> {
+    const { compensations, host } = this.context;
+    const number = call && host.options.isWorkflow ? call.attempt : host.dispatch.assigned.attempt;
     const attempt = new StepAttempt();
     const argument = new AttemptContext(number, attempt, () => this.idempotencyKeyOf(id));
     this.running.set(attempt, call);
     if (scope.attempt !== undefined && options.cancelable !== false)
       (scope.attempt.nested ??= new Set()).add(attempt);
     if (call !== undefined) call.running = attempt;
-    const { compensations } = this.context;
     const run = (): Promise<unknown> => {
       const running = scope.runInside(scopeId, attempt, () => task(argument));
       if (options.timeoutMs !== undefined || call === undefined) compensations.track(id, running);
@@ -527,11 +516,10 @@ export class Steps {
       let result = released.resultOf(storedId) ?? released.resultOfNested(name, context.scope.hasCall(name));
       if (result === undefined) {
         if (scope.attempt?.reason !== undefined) throw scope.attempt.reason as Error;
-        const ids = { name, id, scopeId: storedId, attempt: context.host.dispatch.assigned.attempt };
         result = this.resultJson(
           id,
           request.type === 'step'
-            ? await this.runFunction(scope, ids, request).catch((error: unknown) =>
+            ? await this.runFunction(scope, { name, id }, storedId, request).catch((error: unknown) =>
                 this.onNestedFailure(id, error),
               )
             : null,

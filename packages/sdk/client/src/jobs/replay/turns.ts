@@ -354,7 +354,7 @@ export class Turns {
       // A function runs at once, and may have made further calls.
       return this.loop.schedule();
     }
-    if (handlerEnd === undefined) flow.beforeWrites();
+    if (handlerEnd === undefined) flow.cancellations.recordInterrupted();
     const maySuspend = (): boolean =>
       handlerEnd === undefined &&
       !isHandingOver &&

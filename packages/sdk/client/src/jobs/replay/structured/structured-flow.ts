@@ -282,10 +282,6 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     return this.cancellations.hasWork || this.context.compensations.hasDue || this.ends.hasWork;
   }
 
-  beforeWrites(): void {
-    this.cancellations.recordInterrupted();
-  }
-
   /**
    * Returns true if it has used up the turn. Everything that follows from an outcome happens before the next one, and so at the same
    * place in a replay.
