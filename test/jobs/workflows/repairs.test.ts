@@ -205,7 +205,7 @@ t.test('a compensation keeps its key in a pool that has fewer compensations afte
   });
   await failure(queue);
   down.add('room');
-  await queue.retry('a', { from: 'room', undone: ['room'], standing: ['car', 'refund'] });
+  await queue.retry('a', { from: 'room', undone: ['room', 'release'], standing: ['car', 'refund'] });
   await failure(queue);
   const [first, ...others] = keysOf('refund');
   t.strictSame(others, [first]);

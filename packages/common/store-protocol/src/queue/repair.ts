@@ -264,14 +264,7 @@ async function goBack(failed: FailedJob, mode: RetryFrom): Promise<TxnOperation[
 function successesInDoubt(history: StoredHistory, forgotten: StoredHistory): string[] {
   const { hasUndoes, compensations: { steps, waits } = NO_CALLS } = retryOf(history);
   const declares = forgotten.steps.some((step) => callEventOf(step)?.undoes);
-  if (!declares && !(hasUndoes && steps.length + waits.length > 0)) return [];
-  // A step that has compensated without `undoes` will undo new effects, and so gets a new key.
-  const reactions = new Set(possibleCompensationsOf(history));
-  const isReaction = (id: string): boolean => withOuterSteps(id).some((each) => reactions.has(each));
-  return [
-    ...unrepeatableCallsIn(forgotten),
-    ...remainingSuccessesIn(history).filter((id) => !isReaction(id)),
-  ];
+  return declares || (hasUndoes && steps.length + waits.length > 0) ? remainingSuccessesIn(history) : [];
 }
 
 /** A worker that has no `undoes` records the failed steps that nothing has followed. Their effects stand, unless they have steps inside. */
