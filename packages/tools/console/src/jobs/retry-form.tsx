@@ -27,7 +27,7 @@ export function RetryForm({ job, events, actions }: RetryFormProps) {
   const writer = useWriter([job.endMs]);
   const start = events.findIndex(({ name }) => name === from.value);
   const repeated = (start < 0 ? [] : events.slice(start)).filter(
-    ({ type, name }) => (type === 'step' || type === 'child') && !name.startsWith('kvd:'),
+    ({ type, name }) => ['step', 'transaction', 'child'].includes(type) && !name.startsWith('kvd:'),
   );
   const send = async (): Promise<void> => {
     const query = [
