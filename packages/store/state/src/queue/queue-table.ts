@@ -109,7 +109,7 @@ export class QueueTable {
     this.rules = rules;
     if (rules.validatesKeys) this.versionDependentKeys = null;
     if (signalsChange)
-      for (const key of [...this.malformedSubkeysIn('', '\uffff')]) this.update(key, keys.lookup(key));
+      for (const key of Array.from(this.malformedSubkeys)) this.update(key, keys.lookup(key));
     if (linksChange) for (const queue of this.queues.values()) this.refreshEndedLinks(queue);
   }
 
