@@ -76,8 +76,8 @@ importers:
         specifier: ^6.5.1
         version: 6.5.1(rollup@4.71.1)(typescript@6.0.3)
       tap:
-        specifier: ^21.8.0
-        version: 21.8.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)(supports-color@7.2.0)(typescript@6.0.3)
+        specifier: ^21.8.2
+        version: 21.8.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)(supports-color@7.2.0)(typescript@6.0.3)
       tap-parser:
         specifier: ^18.3.4
         version: 18.3.4
@@ -97,16 +97,16 @@ importers:
         specifier: ^2.9.1
         version: 2.9.1
       zod:
-        specifier: ^4.7.3
-        version: 4.7.3
+        specifier: ^4.7.4
+        version: 4.7.4
 
   packages/common/processes: {}
 
   packages/common/protocol:
     dependencies:
       '@msgpack/msgpack':
-        specifier: ^3.1.5
-        version: 3.1.5
+        specifier: ^3.1.6
+        version: 3.1.6
 
   packages/common/socket:
     dependencies:
@@ -137,8 +137,8 @@ importers:
         version: 3.3.1
     devDependencies:
       '@msgpack/msgpack':
-        specifier: ^3.1.5
-        version: 3.1.5
+        specifier: ^3.1.6
+        version: 3.1.6
 
   packages/log/archive:
     dependencies:
@@ -331,8 +331,8 @@ importers:
         version: link:../../common/store-protocol
     devDependencies:
       immer:
-        specifier: ^11.2.26
-        version: 11.2.26
+        specifier: ^11.2.28
+        version: 11.2.28
 
   packages/sdk/level:
     dependencies:
@@ -544,8 +544,8 @@ importers:
         version: link:../../common/store-protocol
     devDependencies:
       '@msgpack/msgpack':
-        specifier: ^3.1.5
-        version: 3.1.5
+        specifier: ^3.1.6
+        version: 3.1.6
 
   packages/store/state:
     dependencies:
@@ -578,7 +578,7 @@ importers:
         version: link:../../store/service
       '@preact/signals':
         specifier: ^2.12.0
-        version: 2.12.0(preact@11.3.0)
+        version: 2.12.0(preact@11.3.1)
       diff:
         specifier: ^10.0.1
         version: 10.0.1
@@ -586,8 +586,8 @@ importers:
         specifier: ^4.1.5
         version: 4.1.5
       preact:
-        specifier: ^11.3.0
-        version: 11.3.0
+        specifier: ^11.3.1
+        version: 11.3.1
       uplot:
         specifier: ^1.6.32
         version: 1.6.32
@@ -692,7 +692,7 @@ importers:
         version: 2.5.1
       '@preact/signals':
         specifier: ^2.12.0
-        version: 2.12.0(preact@11.3.0)
+        version: 2.12.0(preact@11.3.1)
       buffer:
         specifier: ^6.0.3
         version: 6.0.3
@@ -700,8 +700,8 @@ importers:
         specifier: ^1.2.2
         version: 1.2.2
       preact:
-        specifier: ^11.3.0
-        version: 11.3.0
+        specifier: ^11.3.1
+        version: 11.3.1
 
   packages/verify/benchmarks:
     dependencies:
@@ -1141,8 +1141,8 @@ packages:
   '@js-sdsl/ordered-map@4.4.2':
     resolution: {integrity: sha512-iUKgm52T8HOE/makSxjqoWhe95ZJA1/G1sYsGev2JDKUSS14KAgg1LHb+Ba+IPow0xflbnSkOsZcO08C7w1gYw==}
 
-  '@msgpack/msgpack@3.1.5':
-    resolution: {integrity: sha512-Ei/VJorq8hc5Fc5/V5yPE3FPvqYyZ+l2G2QtjPbdgd6E9TB8mQ6JkJigdiivO1iRmrWTMAR2AEFfXLX00y+MVg==}
+  '@msgpack/msgpack@3.1.6':
+    resolution: {integrity: sha512-QaAmS0RNQchnl+wxx2xK/QvGRN1qySh4U7hw8SGJv21CeJrsvRFF8JvntEqznPQ/8KJCnD/vLJn4/Tah6GrbGQ==}
     engines: {node: '>= 18'}
 
   '@noble/hashes@2.5.1':
@@ -1674,144 +1674,144 @@ packages:
     resolution: {integrity: sha512-qv7+G3J2cc6wwFj3yKvXOamzqhMwSk1ogPGmhpS8iXllcPrJaIIBA+4HbttlHVu1pqWTdmaCH/WE7UOC51kdoA==}
     engines: {node: ^20.17.0 || >=22.9.0}
 
-  '@tapjs/after-each@4.3.12':
-    resolution: {integrity: sha512-I1cjyxV1VwNxS86jtggmVAXryc/dxQKkZPvU/E7cZXwtLUfoFggP+SgQ7LGkHom6KmlaMC/ucSilGk10yhAGFA==}
+  '@tapjs/after-each@4.3.14':
+    resolution: {integrity: sha512-mfF85T5BfL6331hSZczhwQ77Tr9ClmRJw8YhzABA/pMsIr5faSeXEGqb6ImQWPgtZW3GpKntEul9jPP8pIbNOA==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/after@3.3.12':
-    resolution: {integrity: sha512-09zxTnM88tv14EjLpJgx0nVRHvCyfIqJ5WrXmGWkODLT6KJ6zmF/cO2ElldNdcLqY4GY69D7BjMtf/Te777YHw==}
+  '@tapjs/after@3.3.14':
+    resolution: {integrity: sha512-pG6AxfAhjdZmvvP/MooJR+AoB7pciypaZI86KNdR/PiakX5tjkHP32fxVHZZIO/AXGn9CaBkzJAMvV4pIKmRkA==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/asserts@4.3.12':
-    resolution: {integrity: sha512-dJVQxRcP4MqxpOYolQirZasyNgjqCQSFnyDNHDW03xPW7dNOlZ8RdJ2kTsW3Zt4eEHGWq3693mgkof8Z+KE6PQ==}
+  '@tapjs/asserts@4.3.14':
+    resolution: {integrity: sha512-VbPAmYc97lQPjH6oi0k3HynfKX0Fi6cEkpWO7dh6wosZbg88CyPiKfJJQFFLIn5vkoEJVKJ9ErY2jNFDdVCo+Q==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/before-each@4.3.12':
-    resolution: {integrity: sha512-dPQHNKjflFBCO9pAsRBiJKe+xDu+/owfbWRn3ZHQV/hjoKnFLOt5cFtozq47+Woz02UIz57iACYSPjoMJ9TtqA==}
+  '@tapjs/before-each@4.3.14':
+    resolution: {integrity: sha512-bt+P14b5Y7rFzc4CC6QPewVbNsIAmFGL8bidvcpqE/Ie+FaBNTuUMN54OFs0dfk3HPCAADLwukzD1rAxn/cRiA==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/before@4.3.12':
-    resolution: {integrity: sha512-rQlklkB2Za1jyzghV3rF+cW08qZ0l3sH6kI1OZzoZt9qa+nS/tD3KUJPvHeNrtM0O9N/0/vqj56nBzkiPYv24g==}
+  '@tapjs/before@4.3.14':
+    resolution: {integrity: sha512-gegpOwp71B6f02hApDOIbdt2xTiC9sEemCVGugAMNCl6hUGzqea6iE90GEGXUhRZdt9koZ177wpEQlkCSUgMUQ==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/chdir@3.3.12':
-    resolution: {integrity: sha512-R0iIrlBiYl6i8cLwXXeSBhmPql0WiOjatEmceFubJOLM/KllyKrhQjnpTR2HUIaYkFbRG3GJ2TSWP929fBWWng==}
+  '@tapjs/chdir@3.3.14':
+    resolution: {integrity: sha512-Lw7Ds6seKsU3OoJe2DeFMSQX040T1fsA8M6/IDusHj/SVbi0a4rKhGA95OcTdV5Js7vnvRJzgdCO5W+asku19g==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/config@5.6.6':
-    resolution: {integrity: sha512-rP1BeE3vM3PBcD9wvTDnIfrWTG5N+DbsktRwPjQT1mOHswv4DaYZI2Xt+vpLN4wNtsWydQmmQY3Zj+7QK4P0JA==}
+  '@tapjs/config@5.6.8':
+    resolution: {integrity: sha512-TKc2NLRYDempe9lhC0DwxnyvaHL7e9hUvcBjVr4sDPN16hZ/6aXNvQB2a4Znl9glPlZ+gAg+A0ii44kx/DJYNQ==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
-      '@tapjs/test': 4.4.10
+      '@tapjs/core': 4.6.2
+      '@tapjs/test': 4.4.12
 
-  '@tapjs/core@4.6.0':
-    resolution: {integrity: sha512-kMALSbP0PkDL0vQLtcKL78331kpfbR26v9Vq4um5mO1j0+gOlCiZha0vYLhLAC1mAPa0PvwKCFmyvx+xY0de4g==}
+  '@tapjs/core@4.6.2':
+    resolution: {integrity: sha512-o43tQnCZnucmcc3TCS0Hjid3U7FwV3Vue4pu2ZwUtdAk3/dRyvAL1KM+vzImo4Orp5vVoPPWlIrOApLXI0fbHQ==}
     engines: {node: 20 || >=22}
 
   '@tapjs/error-serdes@4.3.2':
     resolution: {integrity: sha512-NNJTvozk0rY4Vhf94SECEYSO38/eQvbZvZSrmzrmD2cj5YYx7l+7qQC0fcgYpIzwlA31kciesbhnV8rINiKejg==}
     engines: {node: 20 || >=22}
 
-  '@tapjs/filter@4.3.12':
-    resolution: {integrity: sha512-KNm+ryFPT4aqnN5vsRMUqtIEcy6hJ4jL6fb444YZwiM7NIDAzG+V7/wky1KdRyhXniNeglJKHuDny4nesVsX/g==}
+  '@tapjs/filter@4.3.14':
+    resolution: {integrity: sha512-klV+8PsyZavRoWU+as+B613+ZUEhE2m6ncwpeh+JxZOdS4eOD1WIJ+iqC5oJm3aqEdEk4M305KpPTbmWmwi5hQ==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/fixture@4.3.12':
-    resolution: {integrity: sha512-pjAzMKaem79fHzXsczAneX28epgQvRxgWhNPU3ixaojogj4zXU9aVYn4Qx9MhtggXmNfeJw8DrESsRqDxrAKaA==}
+  '@tapjs/fixture@4.3.14':
+    resolution: {integrity: sha512-tIBIl6dR3s36UvYtkdepXxNkkgtlf3I2Yrg4sJYuRiBXCHXCW3t/v12/E7+t8aNR3jqsHqMCpbIePxPpnQJ0qg==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/intercept@4.3.12':
-    resolution: {integrity: sha512-r8sMdyY5DScTOmxTWFHQz10myQvPrUG49WcNLGEaHmQ1+08q4h0/xwrLvjOOeHTb6Jh5qI2WISz80v3Yj/eWAQ==}
+  '@tapjs/intercept@4.3.14':
+    resolution: {integrity: sha512-Za2ptD/l1J1BuLffa5jxUa1fGdIBTSClkAJ+aJNf6vbE0QAupjTGiLUnUguylH/OJR/LGsybyF0ZyAS/D1k9EQ==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/mock@4.4.10':
-    resolution: {integrity: sha512-12TUT9rzZakkeHhXaqHB2MG6FWt1LHwbnZU8VunYni5odisTScXlMLvCp1tr+dmf8KI/OGQWV8FzBgiSjPVSqg==}
+  '@tapjs/mock@4.4.12':
+    resolution: {integrity: sha512-Cp/Nrgc+D7a/B5exIdVDawi3enzWjvVQ8PSGVwkT4/WbqS/QUUspfnQVBe+aCv8/E22+XtDaqdh1ZtxzIFXDMQ==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/node-serialize@4.3.12':
-    resolution: {integrity: sha512-6iyxBx77iPMPMdGLfb38kp4HFI6saweURSUV0X1OtfdmlyZ7DJypReCuBxv1WtoHKAtGmoCNFRSPkMusMqCfHQ==}
+  '@tapjs/node-serialize@4.3.14':
+    resolution: {integrity: sha512-01gvyw3HLBtg2upYXPW5yu1kD7obcoHkCVrrPc8KxBJNno0XqK41iVtIad1o+y+C+1L1R3XnbL5mAYPHh+SABg==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
   '@tapjs/processinfo@3.1.13':
     resolution: {integrity: sha512-G5Qq1c6XkkOy59jJprcDSSI5xhDqK9eXVTly+BFAqum65ebW50fRdeTP+KKFE2ALkodQa87ajUPpCB71muaVyA==}
     engines: {node: '>=16.17'}
 
-  '@tapjs/reporter@4.5.0':
-    resolution: {integrity: sha512-aowTYTTHOC/J9lLwpHbTvSBnHC5alAY/G+VVS11e4toRWs/aa99c9fVqu5ldQDiruGpE9fs2Ihs8mxyq+gImNQ==}
+  '@tapjs/reporter@4.5.2':
+    resolution: {integrity: sha512-btPINXXs0FYtZS2fHjY9XorjcA9CcJOUrtl8ErOHgNvEpyKLqqaGh7J9bF8+Ehd55qJkMhi4UuXC/5byJ0XKcQ==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/run@4.5.10':
-    resolution: {integrity: sha512-1j1+mjykxuszxpqsa8qyVYlyKctXx03uVvdzqHPKNXYJU/lm+H+iJj8YKKoLaqP8lgNvlwTzVhzHQ1+Ezo4MMA==}
+  '@tapjs/run@4.5.12':
+    resolution: {integrity: sha512-ZZRP/QnvPgxJVJ9FnPW//kN6wK25kEHXiEpca5DgRmG6iK6/Qc1laCSd+eGqyRKSUhoXq5hCJC+OGVysFfplSw==}
     engines: {node: 20 || >=22}
     hasBin: true
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/snapshot@4.3.12':
-    resolution: {integrity: sha512-Yqpl8gycFl5MC2dErpW5nKFcpNf7JvK67Ua3pjxe4u6cn4VyKn62oEl9Tv3lfvqdjBLjzgneQPGK0U07PuCdOw==}
+  '@tapjs/snapshot@4.3.14':
+    resolution: {integrity: sha512-+rY9R6Q4tSu9w97zMX805Q+lJ1cQlnsX15rhfiHXquUndPaxLsD/TGiHKBxwT0phQbJqKbYyp9ypg3Fyf21gQg==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/spawn@4.3.12':
-    resolution: {integrity: sha512-aAH+piOVePqAhVhlDfJo44YJ7QjtB3FaBIJmNip5QtFTYw+xt5D4tI2IxyKC3X94oE5f3PyicmisDz/pB3pydg==}
+  '@tapjs/spawn@4.3.14':
+    resolution: {integrity: sha512-ZY/oyOHxBDMiwN67Egw7E8hhWdBcZYl47R9ci5x+dvLRl6oXg+2ZGy5Mkijieftzosm5gnJ9jPfU2F9q1L0f1A==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
   '@tapjs/stack@4.3.3':
     resolution: {integrity: sha512-7T64b+OIyU0WitBzu8ksfwt+EvtSrh6aHYhQD0lImrDqxw2Jdwvd43F6sEFXiAA+sO/d0ERUn+OJW3zYNpygTg==}
     engines: {node: 20 || >=22}
 
-  '@tapjs/stdin@4.3.12':
-    resolution: {integrity: sha512-BFvyJxOwj5HKvJD7ax7fO/sXWtXLeQyXXZq+zY4XTnamf4rKYqU49tUEZzRbw/DjB/dDM3LpE+4j00ybQ47TKQ==}
+  '@tapjs/stdin@4.3.14':
+    resolution: {integrity: sha512-2ZtIXq6meN2h2WjSsYU9NXDeQAmkp7UoVtoB7TclTLCyN8RrVLTTBQIRMuvlLjXmZOIyJAoEkyZd/weRGkmKHQ==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/test@4.4.10':
-    resolution: {integrity: sha512-vZgJkDDJuUB/Hyos4+A5FYGTv41v/7nQuW+RGl4vq4ru8ZWq2XUun6Gg6/fApJVro6Eoz0UIuAaGV8Yzlktl3Q==}
+  '@tapjs/test@4.4.12':
+    resolution: {integrity: sha512-4uOIdWLIjA/EgQELOnISUG6mi9PLD0wX7OGUzCPxCfg5XpAPWoPnuAEsO91pcKMRgI1yZCrLYw95g8XlAnHpsA==}
     engines: {node: 20 || >=22}
     hasBin: true
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/typescript@3.5.12':
-    resolution: {integrity: sha512-24ExsApHVBRLIfZG9EcNKU2VJcTjPdUgJKK8+MyuRDSsnHWb2q3OOviXUxFh4hHJB/qRWZwjrvcTNJn2zl1VaA==}
+  '@tapjs/typescript@3.5.14':
+    resolution: {integrity: sha512-SkTSsenExSxQPNu29RtyQ3hRn6vspW67SZhbKd5gLn9dheM+lWAozkBQIgpELUGmm4gBjZUmVSt0tNhd2cHKiA==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
-  '@tapjs/worker@4.3.12':
-    resolution: {integrity: sha512-qEUIhLoEpsTrRm1mV/GP253vg+0/vO7LbHVqhacNSTsOYeWDOnrvSoRakKnzkJxGGI8++oLpgfzCAp0oOazW2g==}
+  '@tapjs/worker@4.3.14':
+    resolution: {integrity: sha512-Iz1kcwvHpACl4yyRJNRX3k2UcBKfIavElUNVK3JfQCKObkBOU8jTMsQoLevfUpUnEacpz4JSS+6xnzB3ZxgADQ==}
     engines: {node: 20 || >=22}
     peerDependencies:
-      '@tapjs/core': 4.6.0
+      '@tapjs/core': 4.6.2
 
   '@tsconfig/node14@14.1.10':
     resolution: {integrity: sha512-9b+RBUsLHwnJgBsVIpH147+J7MVsP9pU1RvJl1352HkmtnES4AaDJrVd94YhUtNg+NaGyoOejWq5o7T++0wPhg==}
@@ -2397,6 +2397,10 @@ packages:
     resolution: {integrity: sha512-wfsFgXQ8A3SEI9XGf7Nl3Y9l7ffSrGh7SUCT7vU/2CzYPep9kjxAn1S40F9OPKxAMGCVl7HtNlJhrCJUeUq83g==}
     engines: {node: 18 || 20 || >=22}
 
+  glob@14.0.9:
+    resolution: {integrity: sha512-b/6Wnp44YaDWEjgsUduPeOq2X/1/ZvhRpSOwKI5+QpCtLKGpCydMXuQDcmiqFOVosTOoI+g7vXwZrmpz9bU9Lw==}
+    engines: {node: 18 || 20 || >=22}
+
   glob@15.0.26:
     resolution: {integrity: sha512-AJFiIh1D5RJzEEwPPvOUMZJNksNOJ+wMDMSLo9hxmTCuwyJLICEUvzCxUnXUkxjsj0ppoBhgirbkQiUIWDWIlQ==}
     engines: {node: 20 || >=22}
@@ -2440,8 +2444,8 @@ packages:
     resolution: {integrity: sha512-FCeMZT4NiRQGh+YkeKMtWrOmBgWjHjMJ26WQWrRQyoyzqevdaGSakUaJW5xQYmjLlUVk2qUnCjYVBax9EKKg8A==}
     engines: {node: ^20.17.0 || >=22.9.0}
 
-  immer@11.2.26:
-    resolution: {integrity: sha512-NHZ1azJ8XTJY0eShnZuSFlvWY+jwtmpx1J69sXHssT9Fl9teTT1en/Majtd/2Ya6JlQwdlwBgKXECybMjgPdqw==}
+  immer@11.2.28:
+    resolution: {integrity: sha512-/yy7+yjF5cwNmKTCtdt3tqT6XF1obc6kyQPlnlzwlE5Xl8zOWn9t6faFMpR40zP7IU/dXjnRd3Pp1rKUsCrneg==}
 
   indent-string@5.0.0:
     resolution: {integrity: sha512-m6FAo/spmsW2Ab2fU35JTYwtOKa2yAwXSwgjSv1TJzh4Mh7mC3lzAOVLBprb72XsTrgkEIsl7YrFNAiDiRhIGg==}
@@ -2785,6 +2789,10 @@ packages:
     resolution: {integrity: sha512-3O/iVVsJAPsOnpwWIeD+d6z/7PmqApyQePUtCndjatj/9I5LylHvt5qluFaBT3I5h3r1ejfR056c+FCv+NnNXg==}
     engines: {node: 18 || 20 || >=22}
 
+  path-scurry@3.0.3:
+    resolution: {integrity: sha512-Ie3c3F+7WJOUCr0r8V8uEunY5Sj4PGFDoBZvFw7JmHJs/+H5GZK+GsIM8tHMcZy7c27Zj+U1NOcVzqlC7tBJpg==}
+    engines: {node: 18 || 20 || >=22}
+
   path-scurry@4.1.9:
     resolution: {integrity: sha512-pJ4iNaYyn+CeGIeFbZHVjcttyA6N2KHCjLmSiJMrjGW5HsPRzuGVc0uakb3qtDiODmzxcK4S7i7V3+kLtbuTWw==}
     engines: {node: 20 || >=22}
@@ -2820,8 +2828,8 @@ packages:
     resolution: {integrity: sha512-OLS/0XeUAcE8a2fdwemNja+udKgXNnY6yKVIXqAD2zVRx1KvY6Ato/rZ2vdzbxqYwPW0u6SCNC/bAMPNzpzxbw==}
     engines: {node: ^14.17.0 || ^16.13.0 || >=18.0.0}
 
-  preact@11.3.0:
-    resolution: {integrity: sha512-wVrk8JgYg6prRFvdGssPI+ZDFNKc5sAlihtovQ/9ZiLYgqctQMGCzlXuPUeYuAO7WwjTPLhvsrD+xMrHZqdKfg==}
+  preact@11.3.1:
+    resolution: {integrity: sha512-LYBONQanuHO4xFk76Si0SwcLI4myGBcRo9pO/DVT3j9OBUQw/JfYgR5rLoAIQYF+oREtJtKHFMiGCPQid9mZFg==}
     peerDependencies:
       preact-render-to-string: '>=6.7.0'
     peerDependenciesMeta:
@@ -3089,8 +3097,8 @@ packages:
     resolution: {integrity: sha512-03mQI7QhfVZHJqGgFyxNTgUbgsG41ZzpWSb7k1Gangmf9hF71Jpb0Fczs7KtOdUDaHx+KxlPUdM2pQJaijebGA==}
     engines: {node: 20 || >=22}
 
-  tap@21.8.0:
-    resolution: {integrity: sha512-vUVm7RG/gk+oAYWphqjEm5uTSQDJZy6CG+g2x+QWqP/L8+DCQGbKRfGkm+sPZhDffLfeyqJKWPOJEfFsCZrE6A==}
+  tap@21.8.2:
+    resolution: {integrity: sha512-StZxz+TJ7b5IQXEwMkPhUndneUak+BElgu4g41CQMzs2qGB7k1zYw+BjJafN7yvB1tGUQZ6eTt5ftHB/hrmm2Q==}
     engines: {node: 20 || >=22}
     hasBin: true
 
@@ -3125,8 +3133,8 @@ packages:
     resolution: {integrity: sha512-iGbM7X2slv9ORDVj2y2FFUq3cP/ypbtu2nQ8S38ufjL0glBABvmR9pTdsib1XtS2LUhhLMbelaBUaf/s5J3dSw==}
     engines: {node: '>= 8'}
 
-  tshy@3.3.2:
-    resolution: {integrity: sha512-vOIXkqMtBWNjKUR/c99+6N50LhWdnKG1xE3+5wf8IPdzxx2lcIFPvbGgFdBBgoTMbdNb8mz06MUm7hY+TFnJcw==}
+  tshy@4.1.4:
+    resolution: {integrity: sha512-yfCXXPt6MQm/NbO08SoU9j/3M0nxCj4DPo+59UBLVkRfCTiAnzy6cEC+JuncpjHgSyz56o/QuoSX/RjThD7eBw==}
     engines: {node: 20 || >=22}
     hasBin: true
 
@@ -3279,8 +3287,8 @@ packages:
   yoga-layout@3.2.1:
     resolution: {integrity: sha512-0LPOt3AxKqMdFBZA3HBAt/t/8vIKq7VaQYbuA8WxCgung+p9TVyKRYdpvCb80HcdTN2NkbIKbhNwKUfm3tQywQ==}
 
-  zod@4.7.3:
-    resolution: {integrity: sha512-N4x3/CJyZ+SUb0j05mCS8dRe/mL6/w+GfKgDUOInZ1SodEziD5XvzyuvjafW3T1zQsOFm0BFiXnY+DzH99U79g==}
+  zod@4.7.4:
+    resolution: {integrity: sha512-Zg2ELt04O4gl2YtJPEsC5je428+/edPpaegUxHdqZ39kj+NrVK3wQVhm10bcAXkr5fRwSLjLrExl6IiUnJnJyA==}
 
 snapshots:
 
@@ -3527,7 +3535,7 @@ snapshots:
 
   '@js-sdsl/ordered-map@4.4.2': {}
 
-  '@msgpack/msgpack@3.1.5': {}
+  '@msgpack/msgpack@3.1.6': {}
 
   '@noble/hashes@2.5.1': {}
 
@@ -3814,10 +3822,10 @@ snapshots:
 
   '@preact/signals-core@1.15.0': {}
 
-  '@preact/signals@2.12.0(preact@11.3.0)':
+  '@preact/signals@2.12.0(preact@11.3.1)':
     dependencies:
       '@preact/signals-core': 1.15.0
-      preact: 11.3.0
+      preact: 11.3.1
 
   '@protobufjs/aspromise@1.1.2': {}
 
@@ -3956,19 +3964,19 @@ snapshots:
       '@sigstore/core': 3.2.1
       '@sigstore/protobuf-specs': 0.5.2
 
-  '@tapjs/after-each@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/after-each@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       function-loop: 4.0.0
 
-  '@tapjs/after@3.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/after@3.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       is-actual-promise: 1.0.2
 
-  '@tapjs/asserts@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)':
+  '@tapjs/asserts@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       '@tapjs/stack': 4.3.3
       is-actual-promise: 1.0.2
       tcompare: 9.3.2(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
@@ -3977,35 +3985,35 @@ snapshots:
       - react
       - react-dom
 
-  '@tapjs/before-each@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/before-each@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       function-loop: 4.0.0
 
-  '@tapjs/before@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/before@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       is-actual-promise: 1.0.2
 
-  '@tapjs/chdir@3.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/chdir@3.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
 
-  '@tapjs/config@5.6.6(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/config@5.6.8(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
-      '@tapjs/test': 4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/test': 4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       chalk: 5.6.2
       jackspeak: 4.2.3
       polite-json: 5.0.0
       tap-yaml: 4.4.2
       walk-up-path: 4.0.0
 
-  '@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)':
+  '@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)':
     dependencies:
       '@tapjs/processinfo': 3.1.13
       '@tapjs/stack': 4.3.3
-      '@tapjs/test': 4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/test': 4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       async-hook-domain: 4.0.1
       diff: 8.0.4
       is-actual-promise: 1.0.2
@@ -4026,33 +4034,33 @@ snapshots:
     dependencies:
       minipass: 7.1.3
 
-  '@tapjs/filter@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/filter@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
 
-  '@tapjs/fixture@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/fixture@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       mkdirp: 3.0.1
       rimraf: 6.1.11
 
-  '@tapjs/intercept@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/intercept@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/after': 3.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/after': 3.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       '@tapjs/stack': 4.3.3
 
-  '@tapjs/mock@4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/mock@4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/after': 3.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/after': 3.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       '@tapjs/stack': 4.3.3
       resolve-import: 2.4.8
       walk-up-path: 4.0.0
 
-  '@tapjs/node-serialize@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/node-serialize@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       '@tapjs/error-serdes': 4.3.2
       '@tapjs/stack': 4.3.3
       tap-parser: 18.3.4
@@ -4065,10 +4073,10 @@ snapshots:
       signal-exit: 4.1.0
       uuid: 14.0.3
 
-  '@tapjs/reporter@4.5.0(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))':
+  '@tapjs/reporter@4.5.2(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))':
     dependencies:
-      '@tapjs/config': 5.6.6(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/config': 5.6.8(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       '@tapjs/stack': 4.3.3
       chalk: 5.6.2
       ink: 5.2.1(react@18.3.1)
@@ -4089,29 +4097,29 @@ snapshots:
       - react-dom
       - utf-8-validate
 
-  '@tapjs/run@4.5.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)(supports-color@7.2.0)':
+  '@tapjs/run@4.5.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)(supports-color@7.2.0)':
     dependencies:
       '@isaacs/which': 7.0.4
-      '@tapjs/after': 3.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/before': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/config': 5.6.6(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/after': 3.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/before': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/config': 5.6.8(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       '@tapjs/processinfo': 3.1.13
-      '@tapjs/reporter': 4.5.0(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))
-      '@tapjs/spawn': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/stdin': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/test': 4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/reporter': 4.5.2(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@tapjs/test@4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))
+      '@tapjs/spawn': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/stdin': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/test': 4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       c8: 12.0.0
       chalk: 5.6.2
       chokidar: 4.0.3
       foreground-child: 4.0.3
-      glob: 13.0.7
+      glob: 14.0.9
       minipass: 7.1.3
       mkdirp: 3.0.1
       node-options-to-argv: 1.0.0
       opener: 1.5.2
       pacote: 21.5.3(supports-color@7.2.0)
-      path-scurry: 2.0.2
+      path-scurry: 3.0.3
       resolve-import: 2.4.8
       rimraf: 6.1.11
       semver: 7.8.6
@@ -4133,9 +4141,9 @@ snapshots:
       - supports-color
       - utf-8-validate
 
-  '@tapjs/snapshot@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)':
+  '@tapjs/snapshot@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       is-actual-promise: 1.0.2
       tcompare: 9.3.2(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
       trivial-deferred: 2.0.0
@@ -4143,37 +4151,37 @@ snapshots:
       - react
       - react-dom
 
-  '@tapjs/spawn@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/spawn@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
 
   '@tapjs/stack@4.3.3': {}
 
-  '@tapjs/stdin@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/stdin@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
 
-  '@tapjs/test@4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)':
+  '@tapjs/test@4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)':
     dependencies:
       '@isaacs/ts-node-temp-fork-for-pr-2009': 10.9.7(@types/node@26.6.13)(typescript@5.9.3)
-      '@tapjs/after': 3.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/after-each': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/asserts': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
-      '@tapjs/before': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/before-each': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/chdir': 3.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
-      '@tapjs/filter': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/fixture': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/intercept': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/mock': 4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/node-serialize': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/snapshot': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
-      '@tapjs/spawn': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/stdin': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/typescript': 3.5.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(typescript@5.9.3)
-      '@tapjs/worker': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      glob: 13.0.7
+      '@tapjs/after': 3.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/after-each': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/asserts': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/before': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/before-each': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/chdir': 3.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/filter': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/fixture': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/intercept': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/mock': 4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/node-serialize': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/snapshot': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/spawn': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/stdin': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/typescript': 3.5.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(typescript@5.9.3)
+      '@tapjs/worker': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      glob: 14.0.9
       jackspeak: 4.2.3
       mkdirp: 3.0.1
       package-json-from-dist: 1.0.1
@@ -4181,7 +4189,7 @@ snapshots:
       rimraf: 6.1.11
       sync-content: 2.0.9
       tap-parser: 18.3.4
-      tshy: 3.3.2
+      tshy: 4.1.4
       typescript: 5.9.3
       walk-up-path: 4.0.0
     transitivePeerDependencies:
@@ -4191,29 +4199,29 @@ snapshots:
       - react
       - react-dom
 
-  '@tapjs/typescript@3.5.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(typescript@5.9.3)':
+  '@tapjs/typescript@3.5.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(typescript@5.9.3)':
     dependencies:
       '@isaacs/ts-node-temp-fork-for-pr-2009': 10.9.7(@types/node@26.6.13)(typescript@5.9.3)
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
     transitivePeerDependencies:
       - '@swc/core'
       - '@swc/wasm'
       - '@types/node'
       - typescript
 
-  '@tapjs/typescript@3.5.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(typescript@6.0.3)':
+  '@tapjs/typescript@3.5.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(typescript@6.0.3)':
     dependencies:
       '@isaacs/ts-node-temp-fork-for-pr-2009': 10.9.7(@types/node@26.6.13)(typescript@6.0.3)
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
     transitivePeerDependencies:
       - '@swc/core'
       - '@swc/wasm'
       - '@types/node'
       - typescript
 
-  '@tapjs/worker@4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
+  '@tapjs/worker@4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))':
     dependencies:
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
 
   '@tsconfig/node14@14.1.10': {}
 
@@ -4679,6 +4687,12 @@ snapshots:
       minipass: 7.1.3
       path-scurry: 2.0.2
 
+  glob@14.0.9:
+    dependencies:
+      minimatch: 11.0.37
+      minipass: 7.1.3
+      path-scurry: 3.0.3
+
   glob@15.0.26:
     dependencies:
       minimatch: 11.0.37
@@ -4723,7 +4737,7 @@ snapshots:
     dependencies:
       minimatch: 10.2.6
 
-  immer@11.2.26: {}
+  immer@11.2.28: {}
 
   indent-string@5.0.0: {}
 
@@ -5095,6 +5109,11 @@ snapshots:
       lru-cache: 11.6.12
       minipass: 7.1.3
 
+  path-scurry@3.0.3:
+    dependencies:
+      lru-cache: 11.6.12
+      minipass: 7.1.3
+
   path-scurry@4.1.9: {}
 
   picomatch@4.0.7: {}
@@ -5141,7 +5160,7 @@ snapshots:
 
   polite-json@5.0.0: {}
 
-  preact@11.3.0: {}
+  preact@11.3.1: {}
 
   prismjs-terminal@1.2.4:
     dependencies:
@@ -5443,27 +5462,27 @@ snapshots:
       yaml: 2.9.1
       yaml-types: 0.4.0(yaml@2.9.1)
 
-  tap@21.8.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)(supports-color@7.2.0)(typescript@6.0.3):
+  tap@21.8.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)(supports-color@7.2.0)(typescript@6.0.3):
     dependencies:
-      '@tapjs/after': 3.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/after-each': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/asserts': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
-      '@tapjs/before': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/before-each': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/chdir': 3.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/core': 4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
-      '@tapjs/filter': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/fixture': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/intercept': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/mock': 4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/node-serialize': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/run': 4.5.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)(supports-color@7.2.0)
-      '@tapjs/snapshot': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
-      '@tapjs/spawn': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/stdin': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
-      '@tapjs/test': 4.4.10(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
-      '@tapjs/typescript': 3.5.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(typescript@6.0.3)
-      '@tapjs/worker': 4.3.12(@tapjs/core@4.6.0(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/after': 3.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/after-each': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/asserts': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/before': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/before-each': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/chdir': 3.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/core': 4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/filter': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/fixture': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/intercept': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/mock': 4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/node-serialize': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/run': 4.5.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)(supports-color@7.2.0)
+      '@tapjs/snapshot': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/spawn': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/stdin': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
+      '@tapjs/test': 4.4.12(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1)
+      '@tapjs/typescript': 3.5.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))(@types/node@26.6.13)(typescript@6.0.3)
+      '@tapjs/worker': 4.3.14(@tapjs/core@4.6.2(@types/node@26.6.13)(react-dom@18.3.1(react@18.3.1))(react@18.3.1))
       resolve-import: 2.4.8
     transitivePeerDependencies:
       - '@swc/core'
@@ -5520,20 +5539,21 @@ snapshots:
 
   trivial-deferred@2.0.0: {}
 
-  tshy@3.3.2:
+  tshy@4.1.4:
     dependencies:
       '@typescript/native-preview': 7.0.0-dev.20260707.2
       chalk: 5.6.2
       chokidar: 4.0.3
       foreground-child: 4.0.3
+      glob: 14.0.9
       jsonc-simple-parser: 3.0.0
-      minimatch: 10.2.6
+      minimatch: 11.0.37
       mkdirp: 3.0.1
       polite-json: 5.0.0
       resolve-import: 2.4.8
       rimraf: 6.1.11
       sync-content: 2.0.9
-      typescript: 5.9.3
+      typescript: 6.0.3
       walk-up-path: 4.0.0
 
   tslib@1.14.1: {}
@@ -5671,4 +5691,4 @@ snapshots:
 
   yoga-layout@3.2.1: {}
 
-  zod@4.7.3: {}
+  zod@4.7.4: {}

@@ -59,7 +59,8 @@ const encoder = new Encoder(ENCODER_OPTIONS);
 /** For a value that contains -0, which the other would write as the integer 0. */
 const floatEncoder = new Encoder({ ...ENCODER_OPTIONS, forceIntegerToFloat: true });
 const utf8 = new TextDecoder();
-const decoder = new Decoder({ useBigInt64: true });
+/** Whatever was encoded must be decoded. The library's default limit on the depth is below that of commands and snapshots. */
+const decoder = new Decoder({ useBigInt64: true, maxDepth: Number.MAX_SAFE_INTEGER });
 const writer = new MsgpackWriter();
 
 /** A value that has been checked and measured. `length` is that of its encoding. */
