@@ -73,7 +73,7 @@ interface Refusal {
 }
 
 /** A request whose entry was proposed. */
-export interface Batch {
+export interface ProposedRequest {
   readonly client: RemoteClient;
   readonly request: Pick<ClientRequest<'submit'>, 'key' | 'number'>;
   readonly respond: Respond;
@@ -93,9 +93,9 @@ export interface Batch {
 }
 
 export class ClientSubmitter {
-  private readonly batches = new Set<Batch>();
+  private readonly batches = new Set<ProposedRequest>();
   /** Those that the leader has answered. */
-  private readonly decided = new Set<Batch>();
+  private readonly decided = new Set<ProposedRequest>();
   /** A client's last request, if all its calls were refused. The next one follows whatever that one would have followed. */
   private readonly omitted = new WeakMap<
     RemoteClient,
@@ -217,7 +217,7 @@ export class ClientSubmitter {
     const commands = refusals === null ? calls : calls.filter(({ sequence }) => !refusals.has(sequence));
     const session = table.get(request);
     session?.attach(client);
-    const batch: Batch = {
+    const batch: ProposedRequest = {
       client,
       request: { key, number },
       respond,
@@ -284,7 +284,7 @@ export class ClientSubmitter {
   }
 
   /** Sends what can be said of the batch by now. */
-  private answer(batch: Batch): void {
+  private answer(batch: ProposedRequest): void {
     const { refusal } = this.log.trust;
     if (refusal !== null) return this.fail(batch, refusal.message, refusal.code);
     const session = this.sessionOf(batch);
@@ -298,7 +298,7 @@ export class ClientSubmitter {
   }
 
   /** An ended session is still good for an answer, unless a snapshot has replaced the state in which it was found. */
-  private sessionOf(batch: Batch): ClientSession | null {
+  private sessionOf(batch: ProposedRequest): ClientSession | null {
     const table = this.state.metadata.clients;
     if (batch.found?.table !== table) {
       const session = table.get(batch.request);
@@ -308,7 +308,7 @@ export class ClientSubmitter {
     return batch.found?.session ?? null;
   }
 
-  private sendOutcomes(batch: Batch, session: ClientSession): void {
+  private sendOutcomes(batch: ProposedRequest, session: ClientSession): void {
     const { sequences } = batch;
     while (!batch.client.isBacklogged) {
       const outcomes: Uint8Array[] = [];
@@ -326,7 +326,7 @@ export class ClientSubmitter {
   }
 
   /** Null while the peers are asked for it. */
-  private outcomeOf(batch: Batch, session: ClientSession, sequence: number): Uint8Array | null {
+  private outcomeOf(batch: ProposedRequest, session: ClientSession, sequence: number): Uint8Array | null {
     if (sequence <= session.forgottenThrough) return FORGOTTEN;
     const result = session.resultOf(sequence);
     if (result === undefined) {
@@ -342,11 +342,11 @@ export class ClientSubmitter {
     return batch.inquiry.isExhausted ? LOST : null;
   }
 
-  private fail(batch: Batch, reason: string, code: ErrorCode = 'KVD_UNAVAILABLE'): void {
+  private fail(batch: ProposedRequest, reason: string, code: ErrorCode = 'KVD_UNAVAILABLE'): void {
     this.end(batch, errorResponseOf({ code, message: reason, outcome: 'unknown' }));
   }
 
-  private end(batch: Batch, response: ClientResponse): void {
+  private end(batch: ProposedRequest, response: ClientResponse): void {
     this.decided.delete(batch);
     if (this.batches.delete(batch)) batch.respond(response, true);
   }

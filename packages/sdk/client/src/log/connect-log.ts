@@ -4,7 +4,7 @@ import { badRequest, checkFields, checkFlag, checkSignal, toSettings } from '../
 import { HANDSHAKE_MS } from '../connection/first-connection.js';
 import type { ConnectOptions } from '../options.js';
 import { LogClient } from './log-client.js';
-import { LogDriver } from './log-driver.js';
+import { LogClientDriver } from './log-client-driver.js';
 import type { LogService, ServiceClient } from './service-types.js';
 
 const OPTION_NAMES = [
@@ -70,7 +70,7 @@ export async function connectLog(options: ConnectLogOptions): Promise<unknown> {
     failsFast: checkFlag('failFast', options.failFast),
     signal: checkSignal(options.signal),
   };
-  const driver = new LogDriver(settings, Math.min(HANDSHAKE_MS, settings.connectTimeoutMs));
+  const driver = new LogClientDriver(settings, Math.min(HANDSHAKE_MS, settings.connectTimeoutMs));
   try {
     await driver.connect(firstConnection);
   } catch (error) {

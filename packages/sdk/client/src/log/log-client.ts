@@ -13,7 +13,7 @@ import { badRequest, checkFlag, checkId, checkSignal, checkTimeout } from '../ch
 import { LogCall } from '../core/log-call.js';
 import type { OperationOptions } from '../options.js';
 import { readEvents } from './event-reader.js';
-import type { LogDriver } from './log-driver.js';
+import type { LogClientDriver } from './log-client-driver.js';
 import { type Page, PageReader } from './page-reader.js';
 import { type LogSnapshot, readSnapshot } from './snapshot-reader.js';
 
@@ -95,11 +95,11 @@ export interface LogClientStatus {
 
 /** A connection to a `kvd/log` cluster, as returned by {@link connectLog}. Share one within a process. */
 export class LogClient<Command = unknown, Result = unknown, Event = unknown> {
-  readonly #driver: LogDriver;
+  readonly #driver: LogClientDriver;
   #lastReader = 0;
 
   /** @internal */
-  constructor(driver: LogDriver) {
+  constructor(driver: LogClientDriver) {
     this.#driver = driver;
   }
 

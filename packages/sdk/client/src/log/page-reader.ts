@@ -7,7 +7,7 @@ import { type ClientRequest, type ClientResponse, errorInResponse } from '@kvd/p
 import { sleep } from '@kvd/socket';
 import { onAbort } from '../abort.js';
 import { retryDelayMs } from '../core/log-call.js';
-import type { LogDriver } from './log-driver.js';
+import type { LogClientDriver } from './log-client-driver.js';
 import type { LogLink } from './log-link.js';
 
 const HANDSHAKE_POLL_MS = 5;
@@ -42,7 +42,7 @@ export class PageReader<Type extends Kind> {
 
   /** @param timeoutMs how long it may go without a page. A replica with a quorum sends one each second, even an empty one */
   constructor(
-    private readonly driver: LogDriver,
+    private readonly driver: LogClientDriver,
     private readonly request: ClientRequest<Kind> & { readonly type: Type },
     private readonly timeoutMs: number,
     private readonly signal: AbortSignal | undefined,

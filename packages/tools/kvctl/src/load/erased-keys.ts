@@ -13,7 +13,7 @@ type Put = ReturnType<typeof op.put>;
 type Access = 'read' | 'write';
 
 /** The keys that wait for a request, and its result. */
-interface Batch {
+interface KeyBatch {
   readonly keys: Uint8Array[];
   readonly erased: Promise<readonly boolean[]>;
 }
@@ -26,7 +26,7 @@ export class ErasedKeys {
   readonly skipped = new KeySample();
   /** The time up to which the cluster has forgotten erasures, if it has. */
   private forgottenMs: number | null = null;
-  private readonly nextBatches = new Map<Access, Batch>();
+  private readonly nextBatches = new Map<Access, KeyBatch>();
   private previousBatch: Promise<unknown> = Promise.resolve();
 
   /** @param addedPrefixLength the length of the prefix that the load adds to the keys of a dump */

@@ -27,7 +27,7 @@ import { TurnLoop } from './turn-loop.js';
 import { TurnTimer } from './turn-timer.js';
 import { WaitCall } from './wait-call.js';
 import type { Reordering } from './wait-order.js';
-import type { Batch } from './write-queue.js';
+import type { WriteBatch } from './write-queue.js';
 
 /** The parts of the execution. */
 export interface TurnContext extends ReplayContext {
@@ -415,7 +415,7 @@ export class Turns {
     );
   }
 
-  private commit(dispatch: Dispatch, batch: Batch): void {
+  private commit(dispatch: Dispatch, batch: WriteBatch): void {
     const { writes, store } = this.context;
     const commit = (operations: readonly TxnOperation[]): Promise<number> =>
       commitBatch(dispatch, { ...batch, operations });
@@ -432,7 +432,7 @@ export class Turns {
     this.loop.waitFor(this.context.store.withCallRecords([], commit).then(onSaved, onError));
   }
 
-  private suspend(dispatch: Dispatch, batch: Batch): void {
+  private suspend(dispatch: Dispatch, batch: WriteBatch): void {
     const { writes, store, flow } = this.context;
     const { startMs } = dispatch.assigned;
     this.timer.clear();
@@ -457,7 +457,7 @@ export class Turns {
 }
 
 /** Returns the revision, which only the write of a wait needs. It is 0 for a single step. */
-function commitBatch(dispatch: Dispatch, { operations, writes }: Batch): Promise<number> {
+function commitBatch(dispatch: Dispatch, { operations, writes }: WriteBatch): Promise<number> {
   const [first] = operations;
   if (first === undefined) return Promise.resolve(0);
   if (writes[0]?.isolation === 'once') return dispatch.commitOnce(operations);

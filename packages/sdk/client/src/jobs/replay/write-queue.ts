@@ -25,7 +25,7 @@ export interface Write {
   onFailed(error: unknown): void;
 }
 
-export interface Batch {
+export interface WriteBatch {
   readonly writes: readonly Write[];
   readonly operations: readonly TxnOperation[];
 }
@@ -58,7 +58,7 @@ export class WriteQueue {
   }
 
   /** A batch without the transactions and children that the handler has called. */
-  takeBatchWithoutEffects(): Batch {
+  takeBatchWithoutEffects(): WriteBatch {
     const effects = this.writes.filter(({ isEffect }) => isEffect);
     this.drop(({ isEffect = false }) => isEffect);
     const batch = this.takeBatch();
@@ -66,7 +66,7 @@ export class WriteQueue {
     return batch;
   }
 
-  takeBatch(): Batch {
+  takeBatch(): WriteBatch {
     const numberOf = (write: Write): number => write.formerTurn?.() ?? Number.MAX_SAFE_INTEGER;
     this.writes.sort((a, b) => numberOf(a) - numberOf(b));
     const batch = { writes: [] as Write[], operations: [] as TxnOperation[] };
@@ -106,7 +106,7 @@ export class WriteQueue {
   }
 
   /** `commit` returns the revision. If it is refused, the writes are tried one by one, to find the one at fault. */
-  async settle({ writes }: Batch, commit: Promise<number>): Promise<void> {
+  async settle({ writes }: WriteBatch, commit: Promise<number>): Promise<void> {
     let revision: number;
     try {
       revision = await commit;

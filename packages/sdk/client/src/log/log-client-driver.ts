@@ -22,7 +22,7 @@ const SWEEP_MS = 25;
 const CLOSE_GRACE_MS = 1_000;
 const CLOSE_POLL_MS = 5;
 
-export class LogDriver implements LogSenderHost<LogLink> {
+export class LogClientDriver implements LogSenderHost<LogLink> {
   readonly connector: Connector<LogLink>;
   readonly commands: CommandSender<LogLink>;
   readonly queries: QuerySender<LogLink>;
