@@ -107,7 +107,7 @@ export class DiskFiles implements MachineFiles {
     return {
       size: file.size,
       read: (position, length) => file.read(position, length).catch(rethrowAsDamage),
-      close,
+      [Symbol.asyncDispose]: close,
     };
   }
 

@@ -26,12 +26,11 @@ export interface UnsyncedFile {
   close(): void;
 }
 
-export interface ReadableFile {
+/** Disposing closes it, and never rejects. */
+export interface ReadableFile extends AsyncDisposable {
   readonly size: number;
   /** Returns a new buffer, which is shorter than `length` only at the end of the file. */
   read(position: number, length: number): Promise<Buffer>;
-  /** Never rejects. */
-  close(): Promise<void>;
 }
 
 export interface DraftFile {

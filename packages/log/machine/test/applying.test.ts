@@ -7,7 +7,7 @@ import { GroupQueue } from '../src/calls/group-queue.js';
 import { SentGroups } from '../src/calls/sent-groups.js';
 import { Rejection } from '../src/machine.js';
 import type { MachineFiles } from '../src/ports.js';
-import { createOfflineApplier } from '../src/state/offline-applier.js';
+import { SlotApplier } from '../src/state/slot-applier.js';
 import { MachineDriver } from '../src/driver/machine-driver.js';
 import { EMPTY_HEAD, Metadata } from '../src/metadata/metadata.js';
 import { SESSION_IDLE_MS } from '../src/deduplication/sessions.js';
@@ -24,12 +24,7 @@ function replica(session = 'a', shouldYield = () => false) {
   const driver = new MachineDriver({ apply, snapshot: () => [], restore() {} }, {} as MachineFiles);
   const metadata = new Metadata({ ...EMPTY_HEAD, version: 1 });
   const sent = new SentGroups(session.repeat(32));
-  const applier = createOfflineApplier({
-    metadata,
-    driver,
-    listenerOf: (group) => sent.listenerOf(group),
-    shouldYield,
-  });
+  const applier = new SlotApplier({ metadata, driver, callers: sent, shouldYield });
 
   /** A command that is an array has an id first. */
   function submit(commands: readonly (string | [string, string])[], after = 0) {

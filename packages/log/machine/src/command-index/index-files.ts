@@ -16,8 +16,8 @@ import {
   nullIfDamaged,
   numberedFiles,
   readBlockAt,
+  readBlockIn,
   ValueFile,
-  withFile,
   writeFile,
 } from '../files/whole-files.js';
 
@@ -118,7 +118,7 @@ export class IndexFiles {
 
   /** Makes both copies of a file intact. @throws StoreError damaged, if a block is damaged in both */
   async scrub(slot: Slot): Promise<void> {
-    const copies = await Promise.all(namesOf(slot).map((name) => this.readFile(name)));
+    const copies = await Promise.all(namesOf(slot).map((name) => this.readFile(name).catch(nullIfDamaged)));
     const first = copies[0] ?? Buffer.of();
     const file = {
       size: first.length,
@@ -140,7 +140,7 @@ export class IndexFiles {
   async verify(): Promise<readonly string[]> {
     const damage: (string | null)[] = [];
     for (const { name, number: slot } of await this.listCopies()) {
-      const reading = blocksOf(slot, (at) => this.readBlock(name, at));
+      const reading = blocksOf(slot, (at) => readBlockIn(this.files, name, at));
       damage.push(await damageOf(name, reading));
     }
     return damage.filter((each) => each !== null);
@@ -164,23 +164,20 @@ export class IndexFiles {
 
   private async readEither(slot: Slot, position: number): Promise<Block> {
     try {
-      return await this.readBlock(PREFIX + slot, position);
+      return await readBlockIn(this.files, PREFIX + slot, position);
     } catch (error) {
       if (!isDamage(error)) throw error;
       // A copy that cannot be read now may be intact, which is worth more than the damage of the other.
-      return this.readBlock(MIRROR_PREFIX + slot, position).catch((later: unknown) => {
+      return readBlockIn(this.files, MIRROR_PREFIX + slot, position).catch((later: unknown) => {
         throw isUnreadable(error) ? error : later;
       });
     }
   }
 
-  private readBlock(name: string, position: number): Promise<Block> {
-    return withFile(this.files, name, (file) => readBlockAt(file, position));
-  }
-
-  /** Reads past the page cache. Null if the file is missing or unreadable. */
-  private readFile(name: string): Promise<Buffer | null> {
-    return withFile(this.files, name, (file) => file.read(0, file.size), 'disk').catch(nullIfDamaged);
+  /** Reads past the page cache. */
+  private async readFile(name: string): Promise<Buffer> {
+    await using file = await this.files.open(name, 'disk');
+    return await file.read(0, file.size);
   }
 }
 

@@ -23,8 +23,13 @@ export class JournalFiles {
   async recover(onBlock: (block: Block) => void): Promise<void> {
     for (const { name, number } of await numberedFiles(this.files, this.prefix)) {
       this.fileNumber = number + 1;
-      // A power failure may have left anything at the end of a file.
-      await this.read(name, onBlock).catch(() => undefined);
+      const reader = new BlockReader(FORMAT);
+      try {
+        for await (const chunk of chunksIn(this.files, name))
+          for (const block of reader.push(chunk)) onBlock(block);
+      } catch {
+        // A power failure may have left anything at the end of a file.
+      }
     }
   }
 
@@ -49,11 +54,5 @@ export class JournalFiles {
   async removeBefore(fileNumber: number): Promise<void> {
     for (const { name, number } of await numberedFiles(this.files, this.prefix))
       if (number < fileNumber) await this.files.remove(name);
-  }
-
-  private async read(name: string, onBlock: (block: Block) => void): Promise<void> {
-    const reader = new BlockReader(FORMAT);
-    for await (const chunk of chunksIn(this.files, name))
-      for (const block of reader.push(chunk)) onBlock(block);
   }
 }

@@ -1,5 +1,4 @@
 /** Writes a file atomically, reads one, and tells damage from other failures. */
-import type { ReadSource } from '@kvd/log-core';
 import { type Codec, decodeAs, encodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
 import {
   type Block,
@@ -44,33 +43,21 @@ export async function writeFile(
   }
 }
 
-export async function withFile<T>(
-  files: MachineFiles,
-  name: string,
-  use: (file: ReadableFile) => Promise<T>,
-  source?: ReadSource,
-): Promise<T> {
-  const file = await files.open(name, source);
-  try {
-    return await use(file);
-  } finally {
-    await file.close();
-  }
+export async function* chunksIn(files: MachineFiles, name: string): AsyncGenerator<Buffer> {
+  await using file = await files.open(name);
+  for (let at = 0; at < file.size; at += PAGE_BYTES_MAX)
+    yield await file.read(at, Math.min(PAGE_BYTES_MAX, file.size - at));
 }
 
-export async function* chunksIn(files: MachineFiles, name: string): AsyncGenerator<Buffer> {
-  const file = await files.open(name);
-  try {
-    for (let at = 0; at < file.size; at += PAGE_BYTES_MAX)
-      yield await file.read(at, Math.min(PAGE_BYTES_MAX, file.size - at));
-  } finally {
-    await file.close();
-  }
+/** @throws StoreError damaged */
+export async function readBlockIn(files: MachineFiles, name: string, position = 0): Promise<Block> {
+  await using file = await files.open(name);
+  return await readBlockAt(file, position);
 }
 
 /** @throws StoreError damaged */
 export async function readBlockAt(
-  file: Omit<ReadableFile, 'close'>,
+  file: Pick<ReadableFile, 'size' | 'read'>,
   position: number,
   bytesMax = file.size,
 ): Promise<Block> {
@@ -93,7 +80,7 @@ export class ValueFile<T> {
   /** Null if the file is missing or damaged. */
   async read(): Promise<T | null> {
     const { name, codec } = this.format;
-    const block = await withFile(this.files, name, (file) => readBlockAt(file, 0)).catch(nullIfDamaged);
+    const block = await readBlockIn(this.files, name).catch(nullIfDamaged);
     return block && decodeAs(codec, block.body, name);
   }
 

@@ -9,7 +9,7 @@ import type { Machine, SnapshotChunks } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { BACKUP_MAGIC, readBackup } from '../recovery/backup-format.js';
 import { writeFile } from '../files/whole-files.js';
-import { createOfflineApplier } from '../state/offline-applier.js';
+import { SlotApplier } from '../state/slot-applier.js';
 import { MachineDriver, MachineError } from '../driver/machine-driver.js';
 import type { Metadata } from '../metadata/metadata.js';
 import { contradiction } from '../outcomes/outcome-ledger.js';
@@ -213,9 +213,10 @@ async function* applySlots(
   let original: Outcomes = new OutcomeTable();
   const { outbox } = driver;
   let seenIndex = driver.index;
-  const applier = createOfflineApplier({
+  const applier = new SlotApplier({
     metadata,
     driver,
+    commandsPerCheck: 1,
     withhold: (index) => pass.withhold(index, original),
     onOutcome: (command, outcome) => {
       // The machine gets neither a command that is withheld, nor the retry of an id.

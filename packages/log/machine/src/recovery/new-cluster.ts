@@ -39,8 +39,8 @@ import type { MachineFiles } from '../ports.js';
 import { APPLIED_PREFIX, ApplyJournal, copyOutcomes, DISPUTED_PREFIX } from '../outcomes/apply-journal.js';
 import { RESTORING } from '../driver/machine-driver.js';
 import { type Head, Metadata } from '../metadata/metadata.js';
-import { chunksIn, numberedFiles, withFile, writeFile } from '../files/whole-files.js';
-import { blocksIn, readMetadata, withHead } from '../snapshots/snapshot-file.js';
+import { chunksIn, numberedFiles, writeFile } from '../files/whole-files.js';
+import { blocksIn, metadataIn, withHead } from '../snapshots/snapshot-file.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../snapshots/snapshot-store.js';
 import { entryCodec, isEventsEntry } from '../wire.js';
 import { readBackup } from './backup-format.js';
@@ -79,7 +79,7 @@ export interface Survivor {
 /** @throws StoreError damaged */
 export async function createFromBackup(backup: SnapshotChunks, replica: NewReplica): Promise<NewCluster> {
   await writeSnapshot(readBackup(backup), replica);
-  const { metadata } = await withFile(replica.files, FIRST_SNAPSHOT, readMetadata);
+  const { metadata } = await metadataIn(blocksIn(replica.files, FIRST_SNAPSHOT));
   const { slot, index, leader } = metadata.head;
   const { configurations, upgrade } = atMinimumVersion(metadata.head.configurations, slot);
   const entries = entriesAfter(slot, [...upgrade, jumpAfter(metadata, replica)]);
@@ -96,7 +96,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   const { inspected, files } = survivor;
   const snapshot = (await numberedFiles(files, SNAPSHOT_PREFIX)).at(-1);
   const metadata =
-    snapshot === undefined ? new Metadata() : (await withFile(files, snapshot.name, readMetadata)).metadata;
+    snapshot === undefined ? new Metadata() : (await metadataIn(blocksIn(files, snapshot.name))).metadata;
   const { head } = metadata;
   const snapshotSlot = head.slot;
   if (snapshotSlot < survivor.log.recovered.truncatedThrough)

@@ -19,9 +19,9 @@ import { FIRST_VERSION } from '../driver/migrations.js';
 import { EMPTY_HEAD, Metadata } from '../metadata/metadata.js';
 import {
   blocksIn,
-  type Capture,
   capture,
-  readMetadata,
+  metadataIn,
+  readBlocks,
   type SnapshotSummary,
   summaryOf,
 } from './snapshot-file.js';
@@ -98,7 +98,7 @@ export class InitialSnapshot {
     return driver.index === 0 && version === 0 && appliedThrough > 0 && !guard.isInitialMember;
   }
 
-  /** Returns true if the machine has the state of these founders. One with a command has had it. */
+  /** Returns true if the machine has the state of these founders. One with a command has had it. Otherwise the slot stays unfinished. */
   onFounders(founders: readonly number[]): boolean {
     const { driver, guard, ports, queue } = this.parts;
     const isFounder = guard.isInitialMember && founders.includes(ports.log.recovered.identity.replicaId);
@@ -140,10 +140,8 @@ export class InitialSnapshot {
     try {
       const chunks = driver.snapshotChunks({ index: 0, version: FIRST_VERSION });
       const snapshot = { chunks, hash: null, unpublished: [] };
-      await this.write(
-        UNMIGRATED_SNAPSHOT,
-        capture(metadataAt(FIRST_VERSION), snapshot, driver.abandoned.signal),
-      );
+      const { blocks, release } = capture(metadataAt(FIRST_VERSION), snapshot, driver.abandoned.signal);
+      await writeFile(this.parts.ports.files, UNMIGRATED_SNAPSHOT, blocks).finally(release);
     } catch (error) {
       driver.abandoned.signal.throwIfAborted();
       this.parts.ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
@@ -152,9 +150,9 @@ export class InitialSnapshot {
 
   private async restoreFile(name: string): Promise<boolean> {
     const { ports, driver, guard } = this.parts;
-    const file = await ports.files.open(name);
+    await using file = await ports.files.open(name);
     try {
-      const { metadata, end } = await readMetadata(file);
+      const { metadata, end } = await metadataIn(readBlocks(file));
       const { head } = metadata;
       driver.requireVersion(head.version);
       // The program may no longer read that format, and will not replay the commands of that version (replay-guard.ts).
@@ -165,14 +163,12 @@ export class InitialSnapshot {
       if (!isDamage(error)) throw error;
       ports.trace.event('warn', 'file-damaged', { reason: `the file ${name} is damaged: ${error.message}` });
       return false;
-    } finally {
-      await file.close();
     }
   }
 
   /** Called where a version has taken effect. The first one precedes all commands. A failure stops nothing. */
-  capture(version: number): void {
-    const { ports, driver, queue } = this.parts;
+  async capture(version: number): Promise<void> {
+    const { ports, driver, queue, schedule } = this.parts;
     const isDue = this.isWanted && driver.index === 0;
     this.isWanted = false;
     if (!isDue) return;
@@ -181,30 +177,22 @@ export class InitialSnapshot {
       const { signal } = this.writer.abandoned;
       const captured = capture(metadataAt(version), snapshot, signal, this.chunkCheckOf(snapshot.chunks));
       this.isWriting = true;
-      void queue.run(async () => {
-        try {
-          await this.write(INITIAL_SNAPSHOT, captured);
-          if (driver.hasOwnStorage && driver.hasMigrations) await ports.files.remove(UNMIGRATED_SNAPSHOT);
-        } catch (error) {
-          this.onFailure(error);
-        }
-        this.isWriting = false;
+      await queue.run(async () => {
+        await writeFile(ports.files, INITIAL_SNAPSHOT, captured.blocks).finally(captured.release);
+        if (driver.hasOwnStorage && driver.hasMigrations) await ports.files.remove(UNMIGRATED_SNAPSHOT);
       });
     } catch (error) {
-      this.onFailure(error);
+      ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
+      if (queue.isClosed || !(error instanceof MachineError)) return;
+      // The next snapshot may be days away, so this is the moment to reveal a snapshot() that cannot work. A regular one is retried.
+      this.writer.error = error.message;
+      schedule.onFailure();
+      ports.onWarning?.(
+        `${error.message}. Until it works, the log is not truncated, and no backup can be taken`,
+      );
+    } finally {
+      this.isWriting = false;
     }
-  }
-
-  /** The next snapshot may be days away, so this is the moment to reveal a snapshot() that cannot work. A regular one is retried. */
-  private onFailure(error: unknown): void {
-    const { ports, queue, schedule } = this.parts;
-    ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
-    if (queue.isClosed || !(error instanceof MachineError)) return;
-    this.writer.error = error.message;
-    schedule.onFailure();
-    ports.onWarning?.(
-      `${error.message}. Until it works, the log is not truncated, and no backup can be taken`,
-    );
   }
 
   /**
@@ -219,15 +207,6 @@ export class InitialSnapshot {
       endsAtClose ||= Symbol.asyncIterator in chunks && !queue.isClosed;
       if (endsAtClose) queue.checkWanted();
     };
-  }
-
-  private async write(name: string, captured: Capture): Promise<void> {
-    try {
-      await writeFile(this.parts.ports.files, name, captured.blocks);
-    } catch (error) {
-      await captured.release();
-      throw error;
-    }
   }
 }
 

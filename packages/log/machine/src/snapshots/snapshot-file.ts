@@ -90,7 +90,7 @@ function captureMetadata(
 export interface Capture {
   readonly blocks: AsyncIterable<Buffer>;
   /** Ends the machine's chunks early. Never rejects. */
-  release(): Promise<unknown>;
+  readonly release: () => Promise<unknown>;
 }
 
 /** `abandoned` ends the wait for the machine's chunks. `checkWanted` and `blockBytes` are those of inBlocks(). */
@@ -185,12 +185,8 @@ export async function* blocksIn(
   name: string,
   source?: ReadSource,
 ): AsyncGenerator<Block> {
-  const file = await files.open(name, source);
-  try {
-    yield* readBlocks(file);
-  } finally {
-    await file.close();
-  }
+  await using file = await files.open(name, source);
+  yield* readBlocks(file);
 }
 
 export interface SnapshotSummary {
@@ -212,12 +208,10 @@ export async function summaryOf(blocks: AsyncIterable<Block>): Promise<SnapshotS
   return summary;
 }
 
-/** Reads the metadata. `end` is the block after it, with which the machine's bytes begin. @throws StoreError damaged */
-export function readMetadata(file: ReadableFile): Promise<{ metadata: Metadata; end?: BlockPosition }> {
-  return metadataIn(readBlocks(file));
-}
-
-/** With `isSalvage` it ends at the extension, if there is one, so that no damage to the machine's bytes affects it. */
+/**
+ * Reads the metadata. `end` is the block after it, with which the machine's bytes begin. With `isSalvage` it ends at the extension, if
+ * there is one, so that no damage to the machine's bytes affects it. @throws StoreError damaged
+ */
 export async function metadataIn<B extends Block>(
   blocks: AsyncIterable<B>,
   isSalvage = false,

@@ -14,8 +14,8 @@ import {
   type BlockPosition,
   headIn,
   machineBytesIn,
+  metadataIn,
   readBlocks,
-  readMetadata,
   SnapshotVerifier,
   summaryOf,
 } from './snapshot-file.js';
@@ -41,9 +41,9 @@ export class SnapshotLoader {
     const isStart = required !== 'index';
     const name = await snapshots.findLatest();
     if (name === null) return this.adopt(new Metadata(), 'nothing');
-    const file = await ports.files.open(name);
+    await using file = await ports.files.open(name);
     try {
-      const { metadata, end } = await readMetadata(file);
+      const { metadata, end } = await metadataIn(readBlocks(file));
       const { head } = metadata;
       driver.requireVersion(head.version);
       // A machine without a command may have another initial state than the cluster.
@@ -63,8 +63,6 @@ export class SnapshotLoader {
       snapshots.onDamaged(name, error);
       ports.trace.event('error', 'snapshot-read-failed', { error: `${name}: ${error.message}` });
       this.adopt(new Metadata(), 'damaged-snapshot');
-    } finally {
-      await file.close();
     }
   }
 

@@ -54,7 +54,7 @@ export class SnapshotStore {
     const { latest } = this;
     if (latest === null) return;
     try {
-      await (await this.ports.files.open(latest.name)).close();
+      await using _file = await this.ports.files.open(latest.name);
     } catch (error) {
       if (isDamage(error)) this.onUnreadable(latest, error);
     }
@@ -130,7 +130,7 @@ export class SnapshotStore {
           done,
         ),
       // This waits for a read that is in progress.
-      close: () => void blocks.return(undefined).then(() => file.close()),
+      close: () => void blocks.return(undefined).then(() => file[Symbol.asyncDispose]()),
     };
   }
 }

@@ -28,7 +28,7 @@ import { Contradiction, OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { ReplayGuard } from '../metadata/replay-guard.js';
 import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
 import { logReachesMachine, recoverOutbox } from './outbox-recovery.js';
-import { SlotApplier, type SlotApplierDependencies } from './slot-applier.js';
+import { type Callers, SlotApplier } from './slot-applier.js';
 import { SnapshotLoader } from '../snapshots/snapshot-loader.js';
 import { SnapshotQueue } from '../snapshots/snapshot-queue.js';
 import { type MemberRank, SnapshotSchedule } from '../snapshots/snapshot-schedule.js';
@@ -57,9 +57,9 @@ export class MachineState implements StateMachine, StateParts {
   readonly recentEvents = new RecentEvents();
   readonly sessionIdleMs: number;
   private hasHashFailed = false;
-  private applier: SlotApplier;
+  private applier: SlotApplier = new SlotApplier(this);
   /** What reloads have replaced, until the metadata has caught up with the machine. */
-  private readonly earlier: Metadata[] = [];
+  readonly earlier: Metadata[] = [];
   private unfinishedSlot: Generator<void, readonly boolean[]> | null = null;
   /** The ledger has been given the outcomes that the index has of the commands before this one. */
   private expectedTo = 0;
@@ -73,7 +73,7 @@ export class MachineState implements StateMachine, StateParts {
     machine: Machine,
     readonly options: MachineOptions,
     readonly ports: MachinePorts,
-    private readonly sent: Pick<SlotApplierDependencies, 'listenerOf' | 'holdingOutcomes'>,
+    readonly callers: Callers,
     private readonly slots: () => Pick<LogSlots, 'durableChosenThrough'>,
     readonly settleOutcomes: (index: number) => Promise<void>,
     private readonly onFailure: (error: MachineError) => void,
@@ -107,7 +107,6 @@ export class MachineState implements StateMachine, StateParts {
     );
     this.loader = new SnapshotLoader(this, this.writer, (metadata) => this.onLoaded(metadata));
     this.initial = new InitialSnapshot(this, this.loader, this.writer);
-    this.applier = this.createApplier();
   }
 
   async open(): Promise<void> {
@@ -396,26 +395,9 @@ export class MachineState implements StateMachine, StateParts {
     this.journal.forgetRecovered();
   }
 
-  private createApplier(): SlotApplier {
-    const { metadata, driver, commands, outcomes, sessionIdleMs, journal, earlier } = this;
-    return new SlotApplier({
-      metadata,
-      driver,
-      commands,
-      outcomes,
-      sessionIdleMs,
-      journal,
-      earlier,
-      listenerOf: (group) => this.sent.listenerOf(group),
-      holdingOutcomes: (transaction) => this.sent.holdingOutcomes(transaction),
-      onVersion: (version) => this.initial.capture(version),
-      onFounders: (founders) => this.initial.onFounders(founders),
-      onPublished: (entry) => this.recentEvents.add(entry),
-      shouldYield: () => {
-        this.sliceLeftMs = this.sliceEndMs - this.ports.monotonicMs();
-        return this.sliceLeftMs <= 0;
-      },
-    });
+  shouldYield(): boolean {
+    this.sliceLeftMs = this.sliceEndMs - this.ports.monotonicMs();
+    return this.sliceLeftMs <= 0;
   }
 
   // Snapshots
@@ -454,6 +436,6 @@ export class MachineState implements StateMachine, StateParts {
     this.initial.onLoaded();
     // The machine will get these commands again, and its program may have been corrected.
     this.outcomes.votes.delete(from(this.machineIndex + 1));
-    this.applier = this.createApplier();
+    this.applier = new SlotApplier(this);
   }
 }

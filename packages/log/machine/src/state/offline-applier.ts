@@ -1,14 +1,12 @@
-/** Applies the slots of a log that is not running: no caller waits for an outcome, and nothing is written. */
+/** Finds the commands of slots without a machine. */
 import type { SlotEntry } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
 import { type EncodedCommand, entriesInSlot } from '../wire.js';
 import type { Machine } from '../machine.js';
-import { JournalContents } from '../outcomes/apply-journal.js';
 import type { AppliedSlot } from '../command-index/index-records.js';
 import { MachineDriver } from '../driver/machine-driver.js';
 import type { Metadata } from '../metadata/metadata.js';
-import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
-import { SlotApplier, type SlotApplierDependencies } from './slot-applier.js';
+import { SlotApplier } from './slot-applier.js';
 
 /** Has every version, and is never called. */
 const ABSENT_MACHINE: Machine = {
@@ -18,30 +16,13 @@ const ABSENT_MACHINE: Machine = {
   restore: () => undefined,
 };
 
-export function createOfflineApplier(
-  dependencies: Pick<SlotApplierDependencies, 'metadata' | 'driver'> & Partial<SlotApplierDependencies>,
-): SlotApplier {
-  return new SlotApplier({
-    commands: { add: () => undefined },
-    outcomes: { record: () => undefined, recordMissing: () => undefined, flush: () => false },
-    sessionIdleMs: SESSION_IDLE_MS,
-    journal: { appendIdOutcomes: () => undefined, recovered: new JournalContents() },
-    earlier: [],
-    listenerOf: () => null,
-    holdingOutcomes: (transaction) => transaction(),
-    shouldYield: () => false,
-    commandsPerCheck: 1,
-    ...dependencies,
-  });
-}
-
 /**
  * Numbers the commands without executing them, as for a machine that has them all. The function that it returns applies the next
  * slot to the metadata, and returns its record, or null if it has no commands. `onRecord` also gets the bytes that count for retention.
  */
 export function createNumberer(
   metadata: Metadata,
-  sessionIdleMs = SESSION_IDLE_MS,
+  sessionIdleMs?: number,
   onRecord?: (applied: AppliedSlot, bytes: number) => void,
 ): (entry: Pick<SlotEntry, 'slot' | 'value'>) => AppliedSlot | null {
   const driver = new MachineDriver(ABSENT_MACHINE, null);
@@ -51,7 +32,7 @@ export function createNumberer(
     latest = applied;
     onRecord?.(applied, bytes);
   };
-  const applier = createOfflineApplier({ metadata, driver, commands: { add }, sessionIdleMs });
+  const applier = new SlotApplier({ metadata, driver, commands: { add }, sessionIdleMs });
   return ({ slot, value }) => {
     // It never pauses, so one step applies the whole slot.
     applier.apply(slot, value).next();

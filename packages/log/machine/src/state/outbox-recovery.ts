@@ -8,9 +8,8 @@
 import type { SlotEntry } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise } from '@kvd/storage';
-import { withFile } from '../files/whole-files.js';
 import { Metadata } from '../metadata/metadata.js';
-import { readMetadata } from '../snapshots/snapshot-file.js';
+import { blocksIn, metadataIn } from '../snapshots/snapshot-file.js';
 import type { StateParts } from '../snapshots/state-parts.js';
 import { createNumberer } from './offline-applier.js';
 
@@ -35,7 +34,7 @@ export async function logReachesMachine(
   const { log, files } = ports;
   const { latest } = snapshots;
   try {
-    const metadata = latest ? (await withFile(files, latest.name, readMetadata)).metadata : new Metadata();
+    const metadata = latest ? (await metadataIn(blocksIn(files, latest.name))).metadata : new Metadata();
     const { head } = metadata;
     const apply = createNumberer(metadata, sessionIdleMs);
     const { chosenThrough } = log.recovered;

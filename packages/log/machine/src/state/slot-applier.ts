@@ -18,7 +18,9 @@ import type { ApplyJournal, IdOutcome } from '../outcomes/apply-journal.js';
 import type { CommandIndex } from '../command-index/command-index.js';
 import { fingerprintOf, type IdRecord, isSameCommand } from '../deduplication/id-table.js';
 import type { MachineDriver } from '../driver/machine-driver.js';
-import type { EventsEntry } from '../events/published-events.js';
+import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
+import type { EventsEntry, RecentEvents } from '../events/published-events.js';
+import type { InitialSnapshot } from '../snapshots/initial-snapshot.js';
 import type { Metadata } from '../metadata/metadata.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { type OutcomeRun, OVERHEAD_BYTES } from '../outcomes/outcome-runs.js';
@@ -34,27 +36,30 @@ const NO_OUTCOMES: readonly OutcomeRun[] = [];
 /** Receives the outcome of the command at this position of a group, before the next command is applied. */
 export type OutcomeListener = (position: number, outcome: Outcome) => void;
 
+/** The callers of this process. */
+export interface Callers {
+  /** Returns null unless this process waits for the group. */
+  listenerOf(group: Group): OutcomeListener | null;
+  /** Runs a transaction of the machine, and withholds the outcomes from the callers unless that returns. */
+  holdingOutcomes(transaction: () => void): void;
+}
+
+/** A running replica passes its MachineState. For a closed log, no caller waits and nothing is written, so most parts are absent. */
 export interface SlotApplierDependencies {
   readonly metadata: Metadata;
   readonly driver: MachineDriver;
-  readonly commands: Pick<CommandIndex, 'add'>;
-  readonly outcomes: Pick<OutcomeLedger, 'record' | 'recordMissing' | 'flush'>;
-  readonly sessionIdleMs: number;
+  readonly sessionIdleMs?: number | undefined;
+  readonly commands?: Pick<CommandIndex, 'add'>;
+  readonly outcomes?: Pick<OutcomeLedger, 'record' | 'recordMissing' | 'flush'>;
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
-  readonly journal: Pick<ApplyJournal, 'appendIdOutcomes' | 'recovered'>;
-  readonly earlier: readonly Pick<Metadata, 'clients' | 'ids'>[];
-  /** Returns null unless this process waits for the group. */
-  readonly listenerOf: (group: Group) => OutcomeListener | null;
+  readonly journal?: Pick<ApplyJournal, 'appendIdOutcomes' | 'recovered'>;
+  readonly earlier?: readonly Pick<Metadata, 'clients' | 'ids'>[];
+  readonly callers?: Callers;
+  readonly initial?: Pick<InitialSnapshot, 'capture' | 'onFounders'>;
+  readonly recentEvents?: Pick<RecentEvents, 'add'>;
+  shouldYield?(): boolean;
   /** Called after each command of a replica or a client, also if the machine did not get it. */
   readonly onOutcome?: (command: EncodedCommand, outcome: Outcome) => void;
-  /** Runs a transaction of the machine, and withholds the outcomes from the callers unless that returns. */
-  readonly holdingOutcomes: (transaction: () => void) => void;
-  /** Called where a version has taken effect, after its migration. */
-  readonly onVersion?: (version: number) => void;
-  /** Returns false if the machine lacks the initial state of these founders. The slot then stays unfinished. */
-  readonly onFounders?: (founders: readonly number[]) => boolean;
-  readonly onPublished?: (entry: EventsEntry) => void;
-  readonly shouldYield: () => boolean;
   /** The most commands between two calls of shouldYield(). A replay that must stop at an index gives 1. */
   readonly commandsPerCheck?: number;
   /** For a replay that leaves commands out: returns the outcome of one that the machine must not get, and otherwise null. */
@@ -112,7 +117,7 @@ export class SlotApplier {
     metadata.extendChain(slot, value);
     const { index: lastIndex, timeMs, version } = head;
     if (value.type === 'batch' && lastIndex >= firstIndex) {
-      commands.add(
+      commands?.add(
         { slot, firstIndex, lastIndex, timeMs, version, skipped: this.skipped, outcomes: NO_OUTCOMES },
         this.appliedBytes,
         this.rejectionBytes + this.rejectedCommands * OVERHEAD_BYTES,
@@ -124,7 +129,7 @@ export class SlotApplier {
   }
 
   private *applyBatch(slot: Slot, batch: Batch, results: boolean[]): Generator<Interruption, undefined> {
-    const { metadata, sessionIdleMs } = this.deps;
+    const { metadata, sessionIdleMs = SESSION_IDLE_MS } = this.deps;
     const { head, ids, sessions } = metadata;
     head.leader = batch.ballot;
     head.clusterMs = Math.max(head.clusterMs, batch.clusterMs);
@@ -141,7 +146,7 @@ export class SlotApplier {
         // A change of version may call migrations and snapshot().
         if (this.isInTransaction) yield 'end-transaction';
         while (entry.type === 'initial-state' && metadata.isFounding) {
-          if (this.deps.onFounders?.(entry.founders) === false) yield 'pause';
+          if (this.deps.initial?.onFounders(entry.founders) === false) yield 'pause';
           else metadata.isFounding = false;
         }
         results.push(this.changeSettings(entry, slot));
@@ -158,7 +163,7 @@ export class SlotApplier {
         continue;
       }
       const start = this.position;
-      const listener = this.deps.listenerOf(entry);
+      const listener = this.deps.callers?.listenerOf(entry) ?? null;
       for (let step; (step = this.applyCommands(entry, start, listener)) !== null;) yield step;
     }
     if (this.isInTransaction) yield 'end-transaction';
@@ -185,16 +190,14 @@ export class SlotApplier {
 
   /** As for a command with an id, the journal keeps the outcome if a start would not apply the command again. */
   private encodeForClient(group: ClientGroup, position: number, outcome: Outcome): Uint8Array {
-    const { driver, journal, metadata } = this.deps;
+    const { driver, journal, metadata, earlier } = this.deps;
     const { head } = metadata;
     const hasId = group.commands[position]?.id !== '';
     const encoded = encodeOutcome(outcome, clusterVersionOf(head.configurations[0]?.configuration));
     if (outcome.type === 'missing' && !hasId) {
       const sequence = group.sequences[position] as number;
-      const earlier = this.deps.earlier.map(({ clients }) => clients.get(group)?.resultOf(sequence)?.outcome);
-      return (
-        earlier.find((bytes) => bytes?.length) ?? journal.recovered.idOutcomes.get(head.index) ?? encoded
-      );
+      const kept = earlier?.map(({ clients }) => clients.get(group)?.resultOf(sequence)?.outcome);
+      return kept?.find((bytes) => bytes?.length) ?? journal?.recovered.idOutcomes.get(head.index) ?? encoded;
     }
     if (driver.hasOwnStorage && !hasId) {
       this.idOutcomes.push({ index: head.index, outcome: encoded });
@@ -211,17 +214,18 @@ export class SlotApplier {
    *   outcomes are the ones that count.
    */
   private runTransaction(steps: Iterator<Interruption, undefined>): Interruption | undefined {
-    const { driver, metadata, holdingOutcomes } = this.deps;
+    const { driver, metadata, callers } = this.deps;
     const { index } = metadata.head;
     let next: Interruption | undefined;
     const applyCommands = (): void => {
       next = steps.next().value;
       this.journalIdOutcomes();
-      if (driver.hasOwnStorage) this.deps.outcomes.flush();
+      if (driver.hasOwnStorage) this.deps.outcomes?.flush();
     };
     this.isInTransaction = true;
     try {
-      holdingOutcomes(() => driver.inTransaction(metadata.nextIndex, applyCommands));
+      if (callers === undefined) driver.inTransaction(metadata.nextIndex, applyCommands);
+      else callers.holdingOutcomes(() => driver.inTransaction(metadata.nextIndex, applyCommands));
       return next;
     } catch (error) {
       metadata.head.index = index;
@@ -254,7 +258,7 @@ export class SlotApplier {
           this.sliceCommands,
           this.deps.commandsPerCheck ?? COMMANDS_PER_CLOCK_READING,
         );
-        if (!this.deps.shouldYield()) continue;
+        if (this.deps.shouldYield?.() !== true) continue;
         this.beginSlice();
         return 'pause';
       }
@@ -277,7 +281,7 @@ export class SlotApplier {
   }
 
   private journalIdOutcomes(): void {
-    if (this.idOutcomes.length > 0) this.deps.journal.appendIdOutcomes(this.idOutcomes);
+    if (this.idOutcomes.length > 0) this.deps.journal?.appendIdOutcomes(this.idOutcomes);
     this.idOutcomes = [];
   }
 
@@ -290,7 +294,7 @@ export class SlotApplier {
     if (outcome.type === 'missing') {
       this.recordBefore(index);
       this.unrecorded = index + 1;
-      this.deps.outcomes.recordMissing(index);
+      this.deps.outcomes?.recordMissing(index);
     }
     if (outcome.type !== 'failed' || outcome.code !== 'KVD_REJECTED') return;
     const offset = index - this.unrecorded;
@@ -307,7 +311,7 @@ export class SlotApplier {
     this.unrecorded = end;
     this.rejected = [];
     this.rejections = [];
-    this.deps.outcomes.record({ firstIndex, count: end - firstIndex, rejected, rejections });
+    this.deps.outcomes?.record({ firstIndex, count: end - firstIndex, rejected, rejections });
   }
 
   private execute({ bytes }: EncodedCommand): Outcome {
@@ -357,8 +361,8 @@ export class SlotApplier {
   private recoverOutcome(id: string): Uint8Array {
     const { journal, earlier, metadata } = this.deps;
     const { head } = metadata;
-    const record = earlier.map(({ ids }) => ids.get(id)).find((each) => each?.index === head.index);
-    return record?.outcome ?? journal.recovered.idOutcomes.get(head.index) ?? encodeOutcome(MISSING);
+    const record = earlier?.map(({ ids }) => ids.get(id)).find((each) => each?.index === head.index);
+    return record?.outcome ?? journal?.recovered.idOutcomes.get(head.index) ?? encodeOutcome(MISSING);
   }
 
   private publish(entry: EventsEntry): true {
@@ -366,28 +370,26 @@ export class SlotApplier {
     metadata.publishedIndex = Math.max(metadata.publishedIndex, entry.lastIndex);
     driver.outbox.dropThrough(metadata.publishedIndex);
     this.appliedBytes += entry.chunk.length + EVENTS_OVERHEAD_BYTES;
-    this.deps.onPublished?.(entry);
+    this.deps.recentEvents?.add(entry);
+    return true;
+  }
+
+  private changeSettings(entry: Exclude<Entry, Group | ClientGroup | EventsEntry>, slot: Slot): boolean {
+    const { head, ids, jumps, clients } = this.deps.metadata;
+    if ('version' in entry) return this.changeVersion(entry, slot);
+    if (entry.type === 'open-client') return clients.open(entry.key, entry.owner, head.clusterMs);
+    if (entry.type === 'close-client') clients.close(entry);
+    else if (entry.type === 'skip-indexes') jumps.add(head.index, entry.nextIndex);
+    else if (entry.type === 'set-id-retention') {
+      ids.retentionMs = entry.retentionMs;
+      ids.expire(head.clusterMs);
+    }
     return true;
   }
 
   /** version-manager.ts has the rule for versions. The first needs no preparation, because no command precedes it. */
-  private changeSettings(entry: Exclude<Entry, Group | ClientGroup | EventsEntry>, slot: Slot): boolean {
-    const { head, ids, jumps, clients } = this.deps.metadata;
-    if (entry.type === 'open-client') return clients.open(entry.key, entry.owner, head.clusterMs);
-    if (entry.type === 'close-client') {
-      clients.close(entry);
-      return true;
-    }
-    if (entry.type === 'late-outcomes' || entry.type === 'initial-state') return true;
-    if (entry.type === 'skip-indexes') {
-      jumps.add(head.index, entry.nextIndex);
-      return true;
-    }
-    if (entry.type === 'set-id-retention') {
-      ids.retentionMs = entry.retentionMs;
-      ids.expire(head.clusterMs);
-      return true;
-    }
+  private changeVersion(entry: Extract<Entry, { version: number }>, slot: Slot): boolean {
+    const { head } = this.deps.metadata;
     if (entry.version <= head.version) return false;
     if (entry.type === 'prepare-version') {
       head.preparedVersion = entry.version;
@@ -400,7 +402,7 @@ export class SlotApplier {
     this.deps.driver.migrate(head.version, position, migrationsIn(entry));
     if (head.version === 0) this.deps.metadata.beginFounding(slot);
     head.version = entry.version;
-    this.deps.onVersion?.(entry.version);
+    void this.deps.initial?.capture(entry.version);
     return true;
   }
 }

@@ -26,7 +26,7 @@ export class VirtualFiles implements MachineFiles {
     return {
       size: bytes.length,
       read: (position, length) => this.read(() => Buffer.from(bytes.subarray(position, position + length))),
-      close: async () => {},
+      [Symbol.asyncDispose]: async () => {},
     };
   }
 
