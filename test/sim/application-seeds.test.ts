@@ -320,7 +320,7 @@ finds(
   'a task starts as soon as its replica leads',
   /^leader-task/,
   inReplica(({ service, log }) =>
-    Object.defineProperty(service?.leaderTerm ?? {}, 'current', {
+    Object.defineProperty(service ?? {}, 'leaderTerm', {
       get: () => log.internals.node.leadingBallot?.counter ?? 0,
     }),
   ),

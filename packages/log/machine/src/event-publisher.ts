@@ -7,7 +7,6 @@
 import type { LogHandle } from '@kvd/log-core';
 import { supports } from '@kvd/protocol';
 import { type Chunk, chunksOf } from '@kvd/protocol/machine';
-import type { LeaderTerm } from './leader-term.js';
 import { proposeHere } from './requests.js';
 import type { MachineState } from './state/machine-state.js';
 
@@ -20,13 +19,13 @@ export class EventPublisher {
   constructor(
     private readonly log: LogHandle,
     private readonly state: Pick<MachineState, 'driver' | 'metadata' | 'ports'>,
-    private readonly leaderTerm: LeaderTerm,
+    private readonly service: { readonly leaderTerm: number },
   ) {}
 
   /** Called while the outbox has events. */
   pump(): void {
     if (this.phase !== 'idle' && this.phase !== 'due') return;
-    const term = this.leaderTerm.current;
+    const term = this.service.leaderTerm;
     if (term === 0 || !supports(this.log.cluster.version, 'events')) return;
     if (this.phase === 'due') return this.publish(term);
     this.phase = 'gathering';

@@ -71,7 +71,6 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private readonly leaderTasks: LeaderTasks;
   private readonly stopNotices: StopNotices;
   private readonly memberChanges: MemberChanges;
-  private readonly hasLostLog: boolean;
   private readonly unrepaired: Record<'log' | 'index', string | null> = { log: null, index: null };
   private hasStarted = false;
   private failure: KvdError | null = null;
@@ -129,7 +128,6 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     options: MachineOptions,
     private readonly ports: MachinePorts,
   ) {
-    this.hasLostLog = options.hasLostLog === true;
     this.log = new ReplicatedLog(
       {
         retentionBytes: RETENTION_BYTES,
@@ -157,7 +155,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         onUnrepairedIndex: (message) => this.onUnrepaired('index', message),
         fail: (error) => this.fail(error),
       });
-    this.leaderTasks = new LeaderTasks(ports, () => this.service?.leaderTerm.current ?? 0);
+    this.leaderTasks = new LeaderTasks(ports, () => this.service?.leaderTerm ?? 0);
   }
 
   private createListeners(): ReplicaListeners {
@@ -261,7 +259,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   /** Only a leader shows that the cluster still has what it acknowledged. Until then, a restore might destroy that. */
   private get mayHoldOnlyCopy(): boolean {
-    return this.hasLostLog && this.state?.isRestoring === true && this.handle.leadership.leader === 0;
+    const { state, handle } = this;
+    return state?.options.hasLostLog === true && state.isRestoring && handle.leadership.leader === 0;
   }
 
   /** Starts the log, and replays it. That needs neither ticks nor peers. If it fails, the host must call stop(). */
@@ -364,9 +363,9 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     return trust.refusal?.message ?? null;
   }
 
-  /** The last slot whose record is final, for recordsOf(). 0 on a witness, and once the log is closed. */
+  /** The last slot that is applied, and whose record no peer is being asked for (recordsOf()). 0 on a witness, and once the log is closed. */
   get recordedThrough(): Slot {
-    return this.service?.recordedThrough ?? 0;
+    return Math.min(this.state?.appliedThrough ?? 0, this.service?.indexRepairer.settledThrough ?? 0);
   }
 
   /**

@@ -1,6 +1,6 @@
 /** The components that work on an application's machine, and the hooks that drive them while it is in use. */
 import type { Divergence, LogHandle } from '@kvd/log-core';
-import type { Identity, Slot } from '@kvd/paxos';
+import type { Identity } from '@kvd/paxos';
 import { IDEMPOTENCY_TTL_MS, KvdError, supports } from '@kvd/protocol';
 import { EntryReader } from './calls/entry-reader.js';
 import { EventReader } from './calls/event-reader.js';
@@ -12,13 +12,12 @@ import { ClientSubmitter } from './clients/client-submitter.js';
 import { DivergenceReports } from './peers/divergence-reports.js';
 import { EventPublisher } from './event-publisher.js';
 import { AWAITS_UPGRADE } from './events/outbox.js';
-import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import type { StateObserver } from './ports.js';
 import { ArchiveRecords } from './recovery/archive-records.js';
 import { Backups } from './recovery/backups.js';
 import { isCaughtUp, proposeHere, sendRequest } from './requests.js';
-import { SnapshotHandOver } from './snapshots/snapshot-hand-over.js';
+import { SnapshotHandOver } from './snapshot-hand-over.js';
 import { FileScrubber } from './snapshots/file-scrubber.js';
 import { IndexRepairer } from './peers/index-repairer.js';
 import { Founding } from './peers/founding.js';
@@ -59,13 +58,12 @@ export class MachineService {
   readonly entries: EntryReader;
   readonly events: EventReader;
   readonly backups: Backups;
-  readonly leaderTerm: LeaderTerm;
   readonly agreement: OutcomeAgreement;
   readonly archive: ArchiveRecords;
   readonly founding: Founding;
   private readonly publisher: EventPublisher;
   readonly scrubber: FileScrubber;
-  private readonly indexRepairer: IndexRepairer;
+  readonly indexRepairer: IndexRepairer;
   readonly versions: VersionManager;
   private readonly handOver: SnapshotHandOver;
   /** Null unless the machine has nextTimer(). */
@@ -78,12 +76,9 @@ export class MachineService {
   /** When the machine was last repaired after a divergence, by the steady clock. */
   private repairedAtMs: number | 'repairing' = Number.NEGATIVE_INFINITY;
   private journalFlush: 'idle' | 'written' | 'wanted-again' = 'idle';
-  private isClosed = false;
 
   constructor(private readonly deps: MachineServiceDependencies) {
     const { log, state, sent, clock, whyNotReady } = deps;
-    const leaderTerm = new LeaderTerm(log, state);
-    this.leaderTerm = leaderTerm;
     this.finder = new OutcomeFinder(log, state);
     this.submitter = new Submitter(log, state, sent, this.finder, whyNotReady);
     this.clients = new ClientSubmitter(log, state, this.submitter, whyNotReady);
@@ -93,14 +88,20 @@ export class MachineService {
     this.archive = new ArchiveRecords(log, state, this.agreement);
     this.entries = new EntryReader(log, state, this.indexRepairer, this.agreement, this.reader);
     this.events = new EventReader(log, state, this.entries);
-    this.publisher = new EventPublisher(log, state, leaderTerm);
+    this.publisher = new EventPublisher(log, state, this);
     this.backups = new Backups(log, state, this.reader, state.ports.steadyMs);
     this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);
     this.divergenceReports = new DivergenceReports(log);
     this.handOver = new SnapshotHandOver(log, state);
     this.founding = new Founding(log, state);
-    this.timers = state.driver.hasTimers ? new TimerScheduler(log, state, clock, leaderTerm) : null;
+    this.timers = state.driver.hasTimers ? new TimerScheduler(log, state, clock, this) : null;
+  }
+
+  /** Different for each leadership. 0 unless this replica leads, and its state has all that earlier leaders have committed. */
+  get leaderTerm(): number {
+    const { log, state } = this.deps;
+    return state.isUsable && log.trust.mayServe ? log.leadership.term : 0;
   }
 
   /** True if the leader must not propose the application's commands now. */
@@ -136,12 +137,6 @@ export class MachineService {
     const { bytes } = state.driver.outbox;
     if (bytes === 0 || supports(log.cluster.version, 'events')) return this.versions.pendingUpgrade;
     return `${bytes > OUTBOX_BYTES_MAX ? 'commands wait, because ' : ''}${AWAITS_UPGRADE}`;
-  }
-
-  /** The last slot that is applied, and whose record no peer is being asked for. */
-  get recordedThrough(): Slot {
-    const { state } = this.deps;
-    return Math.min(state.appliedThrough, this.indexRepairer.settledThrough);
   }
 
   /**
@@ -195,7 +190,7 @@ export class MachineService {
     this.proposeIdRetention();
     this.requestReadIndex();
     this.founding.tick();
-    this.handOver.tick();
+    this.deps.state.schedule.isPostponed = this.handOver.tick();
     const { divergence } = this.deps.log.trust;
     if (this.divergenceReports.tick(divergence !== null) && divergence !== null)
       this.stopWithoutMajority(divergence);
@@ -243,14 +238,12 @@ export class MachineService {
 
   /** Ends all calls that still wait. */
   close(reason: string, cause: Error | undefined): void {
-    this.isClosed = true;
     this.agreement.close();
     for (const { calls } of [this.submitter, this.reader, this.finder])
       for (const call of calls) call.giveUp('KVD_CLOSED', reason, cause);
     this.entries.waiters.close();
     this.clients.close(reason);
     this.backups.close(new KvdError('KVD_CLOSED', `${reason}; the backup is incomplete`));
-    this.indexRepairer.close();
     void this.scrubber.close();
   }
 
@@ -285,7 +278,7 @@ export class MachineService {
     else if (state.outcomes.flush(log.slots.durableChosenThrough)) {
       this.journalFlush = 'written';
       state.ports.endOfTurn(() => {
-        const isWanted = this.journalFlush === 'wanted-again' && !this.isClosed;
+        const isWanted = this.journalFlush === 'wanted-again' && !state.queue.isClosed;
         this.journalFlush = 'idle';
         if (isWanted) this.flushJournal();
       });
@@ -295,7 +288,7 @@ export class MachineService {
   private reportApplied(): void {
     const { reported } = this;
     const { state } = this.deps;
-    if (this.isClosed || state.isRestoring) return;
+    if (state.queue.isClosed || state.isRestoring) return;
     const { machineIndex: index } = state;
     const { migratedVersion } = state.driver;
     if (index === reported.index && migratedVersion === reported.migratedVersion && !reported.wasRestored)
@@ -310,7 +303,7 @@ export class MachineService {
     const { log, state } = this.deps;
     const { idRetentionMs: retentionMs = IDEMPOTENCY_TTL_MS } = state.options;
     if (retentionMs === state.metadata.ids.retentionMs || this.isProposingRetention) return;
-    if (this.leaderTerm.current === 0) return;
+    if (this.leaderTerm === 0) return;
     this.isProposingRetention = true;
     proposeHere(log, { type: 'set-id-retention', retentionMs }, () => {
       this.isProposingRetention = false;

@@ -1,6 +1,8 @@
-/** Passes this service's requests to the log, which brings them to the leader. */
+/** Passes this service's requests to the log, which brings them to the leader, and reads its slots. */
 import { type LogHandle, PendingRequest, type ResponseSink, STOPPING_REFUSAL } from '@kvd/log-core';
-import { encodeAs, errorResponse, release } from '@kvd/protocol';
+import type { Slot, SlotEntry } from '@kvd/paxos';
+import { encodeAs, errorResponse, PAGE_BYTES_MAX, release } from '@kvd/protocol';
+import { asPromise } from '@kvd/storage';
 import { type Entry, entryCodec, type Request, type Response } from './wire.js';
 
 /** The timeout of one request. A call that waits for longer sends another. */
@@ -50,15 +52,19 @@ export function proposeHere(
 ): void {
   const reply = (_id: number, response: Response): void =>
     done(response.type === 'result' && response.result);
-  const proposal = {
-    type: 'mutate',
-    timeoutMs: REQUEST_TIMEOUT_MS,
-    command: encodeAs(entryCodec, entry),
-  } as const;
+  const command = encodeAs(entryCodec, entry);
+  const proposal = { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command } as const;
   const request = new MachineRequest({ reply }, 0, proposal, true, requests.outstanding);
   request.changesSettings = !('commands' in entry);
   requests.add(request);
 }
+
+/** One page of the slots from `first` through `last`. */
+export const readSlots = (
+  log: Pick<LogHandle['slots'], 'read'>,
+  first: Slot,
+  last: Slot,
+): Promise<SlotEntry[]> => asPromise((done) => log.read(first, last, PAGE_BYTES_MAX, done));
 
 /** True if the replica knows a leader, and would soon apply a slot that is chosen now. */
 export function isCaughtUp({ leadership, serving, trust }: LogHandle): boolean {

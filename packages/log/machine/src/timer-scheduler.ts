@@ -8,7 +8,6 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
-import type { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import { proposeHere } from './requests.js';
 import type { EncodedTimer } from './driver/machine-driver.js';
@@ -40,7 +39,7 @@ export class TimerScheduler {
     private readonly log: LogHandle,
     private readonly state: Pick<MachineState, 'appliedThrough' | 'isAtSlotBoundary' | 'nextTimer' | 'ports'>,
     private readonly clock: LogClock,
-    private readonly leaderTerm: LeaderTerm,
+    private readonly service: { readonly leaderTerm: number },
   ) {
     this.session = newSessionId(state.ports.random);
   }
@@ -52,7 +51,7 @@ export class TimerScheduler {
 
   pump(): void {
     const { state, clock } = this;
-    const leadership = this.leaderTerm.current;
+    const leadership = this.service.leaderTerm;
     if (leadership === 0 || this.isProposing || !state.isAtSlotBoundary) return;
     const slot = state.appliedThrough;
     if (this.next?.slot !== slot || this.next.leadership !== leadership)

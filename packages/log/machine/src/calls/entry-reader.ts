@@ -3,13 +3,12 @@
  * which of their commands were applied. A reader holds at most one page of the log in memory, and retains nothing on disk.
  */
 import { type LogHandle, UnrepairedError } from '@kvd/log-core';
-import type { Slot, SlotEntry } from '@kvd/paxos';
-import { checkOptionNames, KvdError, messageOf, onAbort, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
+import type { Slot } from '@kvd/paxos';
+import { checkOptionNames, KvdError, messageOf, onAbort, withCause } from '@kvd/protocol';
 import { decodeValue } from '@kvd/protocol/machine';
-import { asPromise } from '@kvd/storage';
 import type { EntriesOptions, LogEntry, UncertainLogEntry } from '../api.js';
 import type { CommandContext } from '../machine.js';
-import { foreignPositionError } from '../metadata/index-jumps.js';
+import { foreignPositionError, type IndexJumps } from '../metadata/index-jumps.js';
 import { type AppliedSlot, lackingIn, withOutcomesFrom } from '../command-index/index-records.js';
 import type { MachineState } from '../state/machine-state.js';
 import type { OutcomeAgreement } from '../peers/outcome-agreement.js';
@@ -17,6 +16,7 @@ import { OutcomeTable } from '../outcomes/outcome-runs.js';
 import { appliedCommandsOf } from '../state/offline-applier.js';
 import type { EncodedCommand } from '../wire.js';
 import { checkCallOptions, checkFlag } from './call.js';
+import { readSlots } from '../requests.js';
 import type { Reader } from './reader.js';
 import { Waiters } from '../waiting.js';
 
@@ -97,20 +97,10 @@ export class EntryReader {
 
   /** @param checkOpen throws once the log is closed */
   async *entries(options: EntriesOptions<boolean>, checkOpen: () => void): AsyncGenerator<UncertainLogEntry> {
-    this.state.commands.readers += 1;
-    try {
-      yield* this.read(options, checkOpen);
-    } finally {
-      this.state.commands.readers -= 1;
-    }
-  }
-
-  private async *read(
-    options: EntriesOptions<boolean>,
-    checkOpen: () => void,
-  ): AsyncGenerator<UncertainLogEntry> {
     const { state } = this;
     const { commands, machineIndex } = state;
+    commands.readers += 1;
+    using _reader = { [Symbol.dispose]: () => void (commands.readers -= 1) };
     const { firstIndex, check, waitFor } = await this.begin('entries()', options, checkOpen);
     const { from, follow = true, unknownOutcomes = false } = options;
     const lastIndex = follow ? Number.POSITIVE_INFINITY : machineIndex;
@@ -228,7 +218,8 @@ export class EntryReader {
       await commands.settle().catch(() => undefined);
       if (index < commands.firstIndex)
         await waitFor(() => index >= commands.firstIndex || !this.isBeginningPending);
-      if (index < commands.firstIndex && !maySkip) throw this.compactedError(index);
+      if (index < commands.firstIndex && !maySkip)
+        throw compactedError(index, commands.firstIndex, this.state.metadata.jumps);
       return index >= commands.firstIndex;
     };
     if (!(await isRetained()) || index > commands.lastIndex) return [];
@@ -290,14 +281,6 @@ export class EntryReader {
     return holeError(index, reason, nextIndex);
   }
 
-  compactedError(index: number): KvdError {
-    const { commands, metadata } = this.state;
-    return new KvdError(
-      'KVD_COMPACTED',
-      `command ${index} is no longer in this replica's log, which begins at index ${commands.firstIndex}; the option retainBytes keeps more${metadata.jumps.all.length > 0 ? ', except what precedes a restore' : ''}`,
-    );
-  }
-
   /** The batches of the first few slots. Above its chosenThrough, the log on disk may have values that have lost. */
   private async batchesOf(slots: readonly Slot[]): Promise<readonly Uint8Array[]> {
     const { recentBatches } = this.state.commands;
@@ -309,27 +292,26 @@ export class EntryReader {
       return (end < 0 ? copies : copies.slice(0, end)) as Uint8Array[];
     }
     const wanted = new Set(stored);
-    const last = stored.at(-1) ?? first;
-    const entries = await asPromise<SlotEntry[]>((done) =>
-      this.log.slots.read(first, last, PAGE_BYTES_MAX, done),
-    );
+    const entries = await readSlots(this.log.slots, first, stored.at(-1) ?? first);
     return entries.flatMap(({ slot, value }) =>
       wanted.has(slot) && value.type === 'batch' ? value.bytes : [],
     );
   }
 }
 
-export function unreadable(index: number, cause: unknown): KvdError {
-  return withCause(
-    new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${messageOf(cause)}`),
-    cause,
-  );
+export function compactedError(index: number, firstIndex: number, jumps: IndexJumps): KvdError {
+  const message = `command ${index} is no longer in this replica's log, which begins at index ${firstIndex}; the option retainBytes keeps more${jumps.all.length > 0 ? ', except what precedes a restore' : ''}`;
+  return new KvdError('KVD_COMPACTED', message);
 }
 
-export function holeError(index: number, reason: string, nextIndex: number): KvdError {
-  const message = `command ${index} cannot be read: ${reason}; continue from index ${nextIndex}`;
-  return Object.assign(new KvdError('KVD_STORAGE', message), { nextIndex });
-}
+export const unreadableFrom = (index: number, reason: string): KvdError =>
+  new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${reason}`);
+
+export const unreadable = (index: number, cause: unknown): KvdError =>
+  withCause(unreadableFrom(index, messageOf(cause)), cause);
+
+export const holeError = (index: number, reason: string, nextIndex: number): KvdError =>
+  Object.assign(unreadableFrom(index, `${reason}; continue from index ${nextIndex}`), { nextIndex });
 
 /** Checks the options that all readers of commands have. @throws KvdError KVD_BAD_REQUEST */
 export function checkReaderOptions({ from, follow, unknownOutcomes }: EntriesOptions<boolean>): void {

@@ -4,16 +4,16 @@
  */
 import { compareLeaders, decodeBatch, type LogHandle, NO_LEADER, UnrepairedError } from '@kvd/log-core';
 import type { Slot, SlotEntry } from '@kvd/paxos';
-import { checkOptionNames, decodeAs, KvdError, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
+import { checkOptionNames, decodeAs, KvdError, supports } from '@kvd/protocol';
 import type { EncodedEvents } from '@kvd/protocol/machine';
-import { asPromise } from '@kvd/storage';
 import type { EventsOptions } from '../api.js';
 import { AWAITS_UPGRADE } from '../events/outbox.js';
 import { EventSequence } from '../events/published-events.js';
 import { foreignPositionError } from '../metadata/index-jumps.js';
 import type { MachineState } from '../state/machine-state.js';
+import { readSlots } from '../requests.js';
 import { entryCodec, isEventsEntry } from '../wire.js';
-import { type EntryReader, holeError, type Reading, unreadable } from './entry-reader.js';
+import { compactedError, type EntryReader, holeError, type Reading, unreadable } from './entry-reader.js';
 
 export class EventReader {
   constructor(
@@ -35,40 +35,36 @@ export class EventReader {
       : Math.max(state.metadata.publishedIndex, state.driver.outbox.lastIndex);
     if (!follow && lastIndex > 0 && !supports(this.log.cluster.version, 'events'))
       throw new KvdError('KVD_LEVEL_TOO_LOW', AWAITS_UPGRADE);
-    const endReader = state.recentEvents.addReader();
-    try {
-      const reading = await this.entries.begin('events()', options, checkOpen);
-      let mustBeginAtFirst = from === undefined;
-      let next = reading.firstIndex;
-      let scan: AsyncGenerator<readonly EncodedEvents[], number> | null = null;
-      for (next = this.resume(next); next <= lastIndex; next = this.resume(next)) {
-        const isPublished = (): boolean =>
-          next <= state.metadata.publishedIndex && (!follow || this.log.trust.isConfirmed);
-        await reading.waitFor(() => isPublished() || state.metadata.jumps.isLost(next));
-        reading.check();
-        next = this.resume(next);
-        if (!isPublished()) continue;
-        let commands = state.recentEvents.from(next);
-        if (commands.length > 0) scan = null;
-        else {
-          scan ??= this.scan(next, reading);
-          const step: IteratorResult<readonly EncodedEvents[], number> = await scan
-            .next()
-            .finally(reading.check);
-          if (step.done === true) {
-            scan = null;
-            if (mustBeginAtFirst) next = Math.max(next, step.value + 1);
-            else if (step.value >= next) throw this.lossError(next, step.value);
-            continue;
-          }
-          commands = step.value;
+    using _reader = state.recentEvents.addReader();
+    const reading = await this.entries.begin('events()', options, checkOpen);
+    let mustBeginAtFirst = from === undefined;
+    let next = reading.firstIndex;
+    let scan: AsyncGenerator<readonly EncodedEvents[], number> | null = null;
+    for (next = this.resume(next); next <= lastIndex; next = this.resume(next)) {
+      const isPublished = (): boolean =>
+        next <= state.metadata.publishedIndex && (!follow || this.log.trust.isConfirmed);
+      await reading.waitFor(() => isPublished() || state.metadata.jumps.isLost(next));
+      reading.check();
+      next = this.resume(next);
+      if (!isPublished()) continue;
+      let commands = state.recentEvents.from(next);
+      if (commands.length > 0) scan = null;
+      else {
+        scan ??= this.scan(next, reading);
+        const step: IteratorResult<readonly EncodedEvents[], number> = await scan
+          .next()
+          .finally(reading.check);
+        if (step.done === true) {
+          scan = null;
+          if (mustBeginAtFirst) next = Math.max(next, step.value + 1);
+          else if (step.value >= next) throw this.lossError(next, step.value);
+          continue;
         }
-        mustBeginAtFirst = false;
-        next = (commands.at(-1) as EncodedEvents).index + 1;
-        yield next > lastIndex ? commands.filter(({ index }) => index <= lastIndex) : commands;
+        commands = step.value;
       }
-    } finally {
-      endReader();
+      mustBeginAtFirst = false;
+      next = (commands.at(-1) as EncodedEvents).index + 1;
+      yield next > lastIndex ? commands.filter(({ index }) => index <= lastIndex) : commands;
     }
   }
 
@@ -84,7 +80,7 @@ export class EventReader {
 
   private lossError(index: number, lostThrough: number): KvdError {
     return index < this.state.commands.firstIndex
-      ? this.entries.compactedError(index)
+      ? compactedError(index, this.state.commands.firstIndex, this.state.metadata.jumps)
       : holeError(index, 'this replica has no copy of the events that follow', lostThrough + 1);
   }
 
@@ -140,7 +136,7 @@ export class EventReader {
     while (!isGone()) {
       const through = Math.min(lastSlot, slots.durableChosenThrough);
       try {
-        const page = await asPromise<SlotEntry[]>((done) => slots.read(slot, through, PAGE_BYTES_MAX, done));
+        const page = await readSlots(slots, slot, through);
         return page.filter((entry, at) => entry.slot === slot + at);
       } catch (cause) {
         if (!isGone() && !(cause instanceof UnrepairedError)) throw unreadable(index, cause);

@@ -14,14 +14,9 @@ import { at } from '../outcomes/index-set.js';
 
 const RETRY_MS = 100;
 
-interface Search {
-  readonly index: number;
-  readonly call: Call<unknown>;
-  readonly inquiry: PeerInquiry;
-}
-
 export class OutcomeFinder {
-  private searches: Search[] = [];
+  /** The range of each inquiry is the index of its call's command. */
+  private readonly searches = new Map<Call<unknown>, PeerInquiry>();
 
   constructor(
     private readonly log: LogHandle,
@@ -29,7 +24,7 @@ export class OutcomeFinder {
   ) {}
 
   get calls(): readonly Call<unknown>[] {
-    return this.searches.map(({ call }) => call);
+    return [...this.searches.keys()];
   }
 
   find(id: string, call: Call<unknown>): void {
@@ -38,25 +33,19 @@ export class OutcomeFinder {
       return call.reject(
         lost('this replica got it in a snapshot, which has only the outcomes of commands with an id'),
       );
-    const { index } = record;
-    const inquiry = new PeerInquiry(
-      this.log,
-      at(index),
-      () => ({ type: 'outcome-query', id, index }),
-      RETRY_MS,
-    );
-    this.searches.push({ index, call, inquiry });
+    const query: Message = { type: 'outcome-query', id, index: record.index };
+    this.searches.set(call, new PeerInquiry(this.log, at(record.index), () => query, RETRY_MS));
   }
 
   tick(nowMs: number): void {
-    this.searches = this.searches.filter(({ call }) =>
-      call.check(nowMs, 'KVD_UNAVAILABLE', 'a member that has the outcome of the command'),
-    );
-    for (const { index, call, inquiry } of this.searches) {
-      if (inquiry.isExhausted)
-        call.reject(lost(`every member crashed before it had stored the outcome of index ${index}`));
-      inquiry.tick();
-    }
+    for (const [call, inquiry] of this.searches)
+      if (!call.check(nowMs, 'KVD_UNAVAILABLE', 'a member that has the outcome of the command'))
+        this.searches.delete(call);
+      else if (!inquiry.isExhausted) inquiry.tick();
+      else
+        call.reject(
+          lost(`every member crashed before it had stored the outcome of index ${inquiry.range.first}`),
+        );
   }
 
   onQuery(from: ReplicaId, { id, index }: Message<'outcome-query'>): void {
@@ -67,8 +56,8 @@ export class OutcomeFinder {
   }
 
   onReply(from: ReplicaId, reply: Message<'outcome-reply'>): void {
-    for (const { index, call, inquiry } of this.searches) {
-      if (index !== reply.index) continue;
+    for (const [call, inquiry] of this.searches) {
+      if (inquiry.range.first !== reply.index) continue;
       const outcome = decodeOutcome(reply.outcome);
       if (outcome.type === 'returned') call.resolve(outcome.value);
       else if (outcome.type === 'failed') call.reject(errorOf(outcome));

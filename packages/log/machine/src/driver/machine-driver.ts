@@ -17,7 +17,7 @@ import {
 import type { MachineFiles } from '../ports.js';
 import { untilAborted } from '../waiting.js';
 import { FIRST_VERSION, MigrationTable, type RecordedMigrations, refuse } from './migrations.js';
-import { RestoreFeed } from './restore-feed.js';
+import { feedRestore } from './restore-feed.js';
 
 /** Exists while a machine with storage of its own is being restored. */
 export const RESTORING = 'restoring';
@@ -324,15 +324,11 @@ export class MachineDriver {
   ): Promise<void> {
     await this.discard();
     usedMachines.add(this.machine);
-    const feed = new RestoreFeed(snapshot.chunks);
-    try {
-      await untilAborted(this.machine.restore(feed.chunks, context), this.abandoned.signal);
-      await feed.finish();
-    } catch (cause) {
-      feed.close();
-      feed.throwIfFailed();
-      throw new MachineError(`restore() failed for the snapshot at index ${context.index}`, { cause });
-    }
+    await feedRestore(
+      snapshot.chunks,
+      (chunks) => untilAborted(this.machine.restore(chunks, context), this.abandoned.signal),
+      (cause) => new MachineError(`restore() failed for the snapshot at index ${context.index}`, { cause }),
+    );
     this.checkRestored(snapshot.hash, context);
     await this.files?.remove(RESTORING);
     this.index = context.index;

@@ -45,12 +45,9 @@ export class RecentEvents {
     [];
   private bytes = 0;
 
-  /** Returns the function that ends the reader. */
-  addReader(): () => void {
+  addReader(): Disposable {
     this.readers += 1;
-    return () => {
-      if (--this.readers === 0) this.clear();
-    };
+    return { [Symbol.dispose]: () => (--this.readers === 0 ? this.clear() : undefined) };
   }
 
   add(entry: EventsEntry): void {

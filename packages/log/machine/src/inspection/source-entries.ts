@@ -1,7 +1,7 @@
 /** Reads the committed commands of a source by numbering them from a base, as a replay would. */
 import { KvdError } from '@kvd/protocol';
 import type { UncertainLogEntry } from '../api.js';
-import { entriesOf, holeError } from '../calls/entry-reader.js';
+import { entriesOf, holeError, unreadableFrom } from '../calls/entry-reader.js';
 import type { AppliedSlot } from '../command-index/index-records.js';
 import { type Base, basesOf, metadataOf } from './bases.js';
 import { isHole, numberedSlots, outcomesIn, type SlotSource, type SourceSlot } from './source.js';
@@ -62,8 +62,4 @@ export async function entriesIn(
   if (found.value.type !== 'batch')
     throw new KvdError('KVD_STORAGE', `slot ${found.slot} of the log has no commands`);
   return entriesOf(applied, found.value.bytes, from, await outcomesIn(source, found, applied.firstIndex));
-}
-
-export function unreadableFrom(index: number, reason: string): KvdError {
-  return new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${reason}`);
 }

@@ -2,15 +2,15 @@
  * Reads the committed commands of a closed replica. Those that follow the snapshot, or the initial state, are numbered as
  * a replay would number them. Those that precede the snapshot are found through the command index, as by entries().
  */
-import { KvdError } from '@kvd/protocol';
+import type { KvdError } from '@kvd/protocol';
 import type { UncertainLogEntry } from '../api.js';
-import { holeError } from '../calls/entry-reader.js';
+import { compactedError, holeError, unreadableFrom } from '../calls/entry-reader.js';
 import { IndexJumps } from '../metadata/index-jumps.js';
 import type { AppliedSlot } from '../command-index/index-records.js';
 import { Metadata } from '../metadata/metadata.js';
 import type { ClosedReplica } from './closed-replica.js';
 import { advance, type Hole, isHole, type NumberedSlot, numberedSlots, type SourceSlot } from './source.js';
-import { entriesIn, unreadableFrom } from './source-entries.js';
+import { entriesIn } from './source-entries.js';
 
 /** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that is damaged, or at the end if more may follow */
 export async function* readStoredEntries(
@@ -24,11 +24,7 @@ export async function* readStoredEntries(
   if (latest !== null) await advance(replica, latest);
   const jumps = latest?.jumps ?? new IndexJumps();
   let next = jumps.resume(from ?? jumps.begin(firstIndex));
-  if (next < firstIndex && replica.logDamage === null)
-    throw new KvdError(
-      'KVD_COMPACTED',
-      `command ${from} is no longer in this replica's log, which begins at index ${firstIndex}; the option retainBytes keeps more`,
-    );
+  if (next < firstIndex && replica.logDamage === null) throw compactedError(from ?? next, firstIndex, jumps);
 
   /** The error has `nextIndex` if later commands can still be numbered. */
   async function unreadable(reason: string): Promise<KvdError> {

@@ -7,15 +7,16 @@
  * Rule: the commands of unindexed slots are a hole only once every member has said that it has no record of them. (L17)
  */
 import { type LogHandle, UnrepairedError } from '@kvd/log-core';
-import type { ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
-import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
-import { asPromise, contiguousThrough, nextSlot } from '@kvd/storage';
+import type { ReplicaId, Slot } from '@kvd/paxos';
+import { messageOf } from '@kvd/protocol';
+import { contiguousThrough, nextSlot } from '@kvd/storage';
 import { createNumberer } from '../state/offline-applier.js';
 import { INDEX_PAGES_MAX, type Message } from '../wire.js';
 import { type IndexPart, PageList, type SlotRange } from '../command-index/command-index.js';
 import type { MachineState } from '../state/machine-state.js';
 import { Metadata } from '../metadata/metadata.js';
 import { rejectionBytesOf } from '../outcomes/outcome-runs.js';
+import { readSlots } from '../requests.js';
 import { PeerInquiry } from './peer-inquiry.js';
 
 const RETRY_MS = 1_000;
@@ -38,14 +39,16 @@ export class IndexRepairer {
   /** The ranges that nothing can index. */
   private readonly lost: SlotRange[] = [];
   private isWorking = false;
-  private isClosed = false;
   private isReported = false;
   /** The peers for which records are being read. */
   private readonly serving = new Set<ReplicaId>();
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: Pick<MachineState, 'appliedThrough' | 'commands' | 'ports' | 'sessionIdleMs'>,
+    private readonly state: Pick<
+      MachineState,
+      'appliedThrough' | 'commands' | 'ports' | 'queue' | 'sessionIdleMs'
+    >,
     /** Gets a message while a member that is down may have the only records, and then null. */
     private readonly onUnrepaired: (message: string | null) => void,
   ) {}
@@ -59,10 +62,6 @@ export class IndexRepairer {
   get settledThrough(): Slot {
     const mayAnswer = (range: SlotRange): boolean => this.searchOf(range).inquiry.mayBeAnswered;
     return this.pending.find(mayAnswer)?.previousSlot ?? Number.POSITIVE_INFINITY;
-  }
-
-  close(): void {
-    this.isClosed = true;
   }
 
   tick(): void {
@@ -114,8 +113,8 @@ export class IndexRepairer {
     const { generation } = state.commands;
     void this.partFor(query)
       .then((part) => {
-        if (this.isClosed || (part === null && (isReplaying || generation !== state.commands.generation)))
-          return;
+        const mayChange = isReplaying || generation !== state.commands.generation;
+        if (state.queue.isClosed || (part === null && mayChange)) return;
         const found = part ?? { previousSlot: 0, slot: 0, pages: [] };
         log.peers.send<Message>(from, { type: 'index-reply', querySlot: query.previousSlot, ...found });
       })
@@ -162,7 +161,7 @@ export class IndexRepairer {
     this.isWorking = true;
     void task
       .catch((error: unknown) => {
-        if (!this.isClosed)
+        if (!this.state.queue.isClosed)
           this.state.ports.trace.event('warn', 'log-repair-failed', { reason: messageOf(error) });
       })
       .finally(() => {
@@ -173,7 +172,7 @@ export class IndexRepairer {
   }
 
   private async store(part: IndexPart, how: string): Promise<void> {
-    if (this.isClosed) return;
+    if (this.state.queue.isClosed) return;
     await this.state.commands.insert(part);
     const reason = `the index of the commands in slots ${part.previousSlot + 1} to ${part.slot} was missing; ${how}`;
     this.state.ports.trace.event('warn', 'file-damaged', { reason });
@@ -183,7 +182,7 @@ export class IndexRepairer {
   private async salvage(searches: readonly Search[]): Promise<void> {
     const { commands } = this.state;
     try {
-      for (let at = 0; at < commands.unindexed.length && !this.isClosed;) {
+      for (let at = 0; at < commands.unindexed.length && !this.state.queue.isClosed;) {
         const part = await commands.salvage(commands.unindexed[at] as SlotRange, false);
         if (part === null) at += 1;
         else await this.store(part, SALVAGED);
@@ -193,23 +192,18 @@ export class IndexRepairer {
     }
   }
 
-  private async rebuild(range: SlotRange): Promise<void> {
-    const part = await this.state.commands.salvage(range, true);
-    await (part === null ? this.renumber(range) : this.store(part, SALVAGED));
-  }
-
-  /** Numbers the commands from slot 1 on, as a replay would. Gives the range up if the log lacks a slot that this needs. */
-  private async renumber({ previousSlot, slot }: SlotRange): Promise<void> {
+  /** Without intact pages, it numbers the commands from slot 1 on, as a replay would. Gives the range up if the log lacks a slot that this needs. */
+  private async rebuild({ previousSlot, slot }: SlotRange): Promise<void> {
+    const part = await this.state.commands.salvage({ previousSlot, slot }, true);
+    if (part !== null) return this.store(part, SALVAGED);
     const { slots } = this.log;
     const records = new PageList();
     const number = createNumberer(new Metadata(), this.state.sessionIdleMs, (applied, bytes) => {
       if (applied.slot > previousSlot) records.add(applied, bytes);
     });
     let through = 0;
-    while (through < slot && !this.isClosed) {
-      const entries = await asPromise<SlotEntry[]>((done) =>
-        slots.read(through + 1, slot, PAGE_BYTES_MAX, done),
-      ).catch((error: unknown) => {
+    while (through < slot && !this.state.queue.isClosed) {
+      const entries = await readSlots(slots, through + 1, slot).catch((error: unknown) => {
         if (error instanceof UnrepairedError && slots.holeThrough(through + 1) !== null) return [];
         throw error;
       });
@@ -220,15 +214,11 @@ export class IndexRepairer {
     }
     if (through > previousSlot)
       return this.store({ previousSlot, slot: through, pages: records.pages }, 'it was rebuilt from the log');
-    if (!this.isClosed) this.giveUp({ previousSlot, slot });
-  }
-
-  private giveUp(range: SlotRange): void {
-    const { trace, listeners } = this.state.ports;
-    const [slot, throughSlot] = [range.previousSlot + 1, range.slot];
-    const reason = `no member had the index of the commands in slots ${slot} to ${throughSlot}, so entries() cannot read them. The state is intact, and all other history stays readable`;
-    this.lost.push(range);
-    trace.event('error', 'log-history-lost', { slot, throughSlot, reason });
-    listeners?.onHistoryLost?.(reason);
+    const { queue, ports } = this.state;
+    if (queue.isClosed) return;
+    const reason = `no member had the index of the commands in slots ${previousSlot + 1} to ${slot}, so entries() cannot read them. The state is intact, and all other history stays readable`;
+    this.lost.push({ previousSlot, slot });
+    ports.trace.event('error', 'log-history-lost', { slot: previousSlot + 1, throughSlot: slot, reason });
+    ports.listeners?.onHistoryLost?.(reason);
   }
 }

@@ -50,7 +50,6 @@ export class OutcomeAgreement {
   private electorate = '';
   private contestedIndex: number | null = null;
   private ticks = 0;
-  private isClosed = false;
 
   constructor(
     private readonly log: LogHandle,
@@ -62,7 +61,7 @@ export class OutcomeAgreement {
   /** True unless the outcome of this command, or of an earlier one, may be agreed in a moment. */
   isSettled(index: number): boolean {
     const recent = { first: (this.recentIndexes[0] as number) + 1, end: index + 1 };
-    if (this.isClosed || this.state.outcomes.votes.known.rangesIn(recent).length === 0) return true;
+    if (this.waiters.isClosed || this.state.outcomes.votes.known.rangesIn(recent).length === 0) return true;
     return !this.hasMajority;
   }
 
@@ -114,10 +113,9 @@ export class OutcomeAgreement {
 
   /** The peers get the last votes, which they may need for their own directories. */
   close(): void {
-    this.isClosed = true;
+    this.waiters.close();
     this.announce();
     this.count();
-    this.waiters.close();
   }
 
   onVotes(sender: Identity, { isCopy, votes }: Message<'votes'>): void {
@@ -140,7 +138,7 @@ export class OutcomeAgreement {
       const read = { first: range.first, end: Math.min(readTo, state.index + 1) };
       outcomes.fillFrom(agreed, read);
       const answered = votes.limit(outcomes.limit(read, REJECTION_BYTES_MAX), REJECTION_BYTES_MAX);
-      if (this.isClosed || !this.mayCompare) return;
+      if (this.waiters.isClosed || !this.mayCompare) return;
       log.peers.send<Message>(sender.replicaId, {
         type: 'votes-reply',
         ...answered,
@@ -246,7 +244,7 @@ export class OutcomeAgreement {
     for (const range of changed.rangesIn(through(stop - 1))) decide(range);
     changed.delete(through(stop - 1));
     changed.delete(from(end));
-    if (!this.isClosed) this.report(differences);
+    if (!this.waiters.isClosed) this.report(differences);
   }
 
   /** All votes must be counted again if the voters have changed. */

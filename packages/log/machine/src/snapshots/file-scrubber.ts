@@ -26,27 +26,21 @@ export class FileScrubber {
   }
 
   private async *scrub(afterSlot: Slot): AsyncGenerator<void> {
-    const { queue, commands } = this.state;
-    yield* this.scrubSnapshot();
+    const { queue, commands, snapshots, ports } = this.state;
+    const stored = snapshots.latest;
+    try {
+      for await (const _ of stored === null ? [] : blocksIn(ports.files, stored.name, 'disk')) {
+        yield;
+        // A newer snapshot makes this one irrelevant, and the open file would keep its space.
+        if (snapshots.latest !== stored) break;
+      }
+    } catch (error) {
+      if (stored === null || !isDamage(error)) throw error;
+      snapshots.onUnreadable(stored, error);
+    }
     for (let slot: Slot | null = afterSlot; !queue.isClosed; yield) {
       slot = await commands.scrubAfter(slot);
       if (slot === null) return;
-    }
-  }
-
-  private async *scrubSnapshot(): AsyncGenerator<void> {
-    const { snapshots, ports } = this.state;
-    const stored = snapshots.latest;
-    if (stored === null) return;
-    try {
-      for await (const _ of blocksIn(ports.files, stored.name, 'disk')) {
-        yield;
-        // A newer snapshot makes this one irrelevant, and the open file would keep its space.
-        if (snapshots.latest !== stored) return;
-      }
-    } catch (error) {
-      if (!isDamage(error)) throw error;
-      snapshots.onUnreadable(stored, error);
     }
   }
 }

@@ -5,9 +5,7 @@
  * Why needed: it commits before the library has the events, and the crash may have hit all replicas that have applied the command.
  * Why safe: that is done only if this replica's log has all of the machine's commands.
  */
-import type { SlotEntry } from '@kvd/paxos';
-import { PAGE_BYTES_MAX } from '@kvd/protocol';
-import { asPromise } from '@kvd/storage';
+import { readSlots } from '../requests.js';
 import { Metadata } from '../metadata/metadata.js';
 import { blocksIn, metadataIn } from '../snapshots/snapshot-file.js';
 import type { StateParts } from '../snapshots/state-parts.js';
@@ -40,9 +38,7 @@ export async function logReachesMachine(
     const { chosenThrough } = log.recovered;
     while (head.index < driver.index && head.slot < chosenThrough) {
       const first = head.slot + 1;
-      const page = await asPromise<SlotEntry[]>((done) =>
-        log.read(first, chosenThrough, PAGE_BYTES_MAX, done),
-      );
+      const page = await readSlots(log, first, chosenThrough);
       if (page[0]?.slot !== first) return null;
       for (const entry of page) if (entry.slot === head.slot + 1) apply(entry);
     }

@@ -5,15 +5,7 @@
  * The last call predicts the next. The snapshot waits for a bounded time, so it is taken even if no other replica can lead.
  */
 import type { LogHandle } from '@kvd/log-core';
-import type { Metadata } from '../metadata/metadata.js';
-import type { StateParts } from './state-parts.js';
-import type { SnapshotWriter } from './snapshot-writer.js';
-
-interface SnapshotState extends Pick<StateParts, 'appliedThrough' | 'schedule' | 'snapshots'> {
-  readonly metadata: Pick<Metadata, 'head'>;
-  readonly writer: Pick<SnapshotWriter, 'blockedMs'>;
-  readonly needsSnapshot: boolean;
-}
+import type { MachineState } from './state/machine-state.js';
 
 /** A leader hands over if its last snapshot has blocked for this fraction of the election timeout. */
 const BLOCKED_FRACTION = 1 / 3;
@@ -26,16 +18,11 @@ export class SnapshotHandOver {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: SnapshotState,
+    private readonly state: Pick<MachineState, 'metadata' | 'needsSnapshot' | 'snapshots' | 'writer'>,
   ) {}
 
-  /** Called before the log asks whether a snapshot is due. */
-  tick(): void {
-    this.state.schedule.isPostponed = this.advance();
-  }
-
-  /** Returns true if the snapshot must wait. */
-  private advance(): boolean {
+  /** Called before the log asks whether a snapshot is due. Returns true if the snapshot must wait. */
+  tick(): boolean {
     const { leadership, options, toTicks } = this.log;
     if (!this.isBlockingSnapshotDue) {
       this.waiting = null;
@@ -59,7 +46,7 @@ export class SnapshotHandOver {
     if (state.writer.blockedMs < BLOCKED_FRACTION * log.options.electionTimeoutMs) return false;
     // Before a change of version, all members take their snapshots at once.
     const isUpgrading = state.snapshots.slot < state.metadata.head.preparedSlot;
-    const isPossible = !log.state.isTakingSnapshot && state.appliedThrough > state.snapshots.slot;
+    const isPossible = !log.state.isTakingSnapshot && state.metadata.head.slot > state.snapshots.slot;
     return !isUpgrading && isPossible && state.needsSnapshot;
   }
 }
