@@ -49,9 +49,43 @@ export function writeRecords(records: Iterable<unknown>): Uint8Array[] {
       'KVD_BAD_REQUEST',
       'writeRecords() needs a synchronous iterable, such as an array or a Map; pass a single value as [value]',
     );
-  const frames = new FrameWriter();
-  for (const record of records) frames.add(prepareValue(record, 'a record', RECORD_LIMITS));
-  return frames.finish();
+  const chunks: Uint8Array[] = [];
+  const out = new MsgpackWriter();
+  const header = Buffer.alloc(HEADER_BYTES);
+  /** The JSON records that no frame has yet, and their size with a separator each. */
+  const list: string[] = [];
+  let listBytes = 0;
+  const writeFrame = (type: number, body: PreparedValue): void => {
+    const frameBytes = HEADER_BYTES + body.length;
+    if (out.length > 0 && out.length + frameBytes > CHUNK_BYTES) {
+      chunks.push(out.finish());
+      // A chunk gets room for a whole number of such frames, so that large records waste none.
+      out.begin(Math.max(1, Math.floor(CHUNK_BYTES / frameBytes)) * frameBytes);
+    }
+    header.writeUInt8(type, 0);
+    header.writeUInt32BE(body.length, 1);
+    out.raw(header);
+    writeValue(out, body);
+  };
+  const endList = (): void => {
+    if (list.length === 0) return;
+    writeFrame(FRAME.list, { type: 'json', length: listBytes + 1, text: `[${list.splice(0).join(',')}]` });
+    listBytes = 0;
+  };
+  writeFrame(FRAME.signature, { type: 'json', length: SIGNATURE.length, text: SIGNATURE });
+  for (const each of records) {
+    const record = prepareValue(each, 'a record', RECORD_LIMITS);
+    if (record.type === 'json' && record.length <= LIST_BYTES) {
+      list.push(record.text);
+      listBytes += record.length + 1;
+      if (listBytes >= LIST_BYTES) endList();
+    } else {
+      endList();
+      writeFrame(FRAME.single, record);
+    }
+  }
+  endList();
+  return [...chunks, out.finish()];
 }
 
 /**
@@ -114,57 +148,3 @@ function decodeBody(body: Uint8Array): unknown {
 
 const notRecords = (problem: string): KvdError =>
   new KvdError('KVD_BAD_REQUEST', `readRecords() reads only what writeRecords() has written, but ${problem}`);
-
-class FrameWriter {
-  private readonly chunks: Uint8Array[] = [];
-  private readonly out = new MsgpackWriter();
-  private readonly header = Buffer.alloc(HEADER_BYTES);
-  /** The JSON records that no frame has yet, and their size with a separator each. */
-  private list: string[] = [];
-  private listBytes = 0;
-
-  constructor() {
-    this.writeFrame(FRAME.signature, { type: 'json', length: SIGNATURE.length, text: SIGNATURE });
-  }
-
-  add(record: PreparedValue): void {
-    if (record.type !== 'json' || record.length > LIST_BYTES) {
-      this.endList();
-      this.writeFrame(FRAME.single, record);
-      return;
-    }
-    this.list.push(record.text);
-    this.listBytes += record.length + 1;
-    if (this.listBytes >= LIST_BYTES) this.endList();
-  }
-
-  finish(): Uint8Array[] {
-    this.endList();
-    return [...this.chunks, this.out.finish()];
-  }
-
-  private endList(): void {
-    if (this.list.length === 0) return;
-    this.writeFrame(FRAME.list, {
-      type: 'json',
-      length: this.listBytes + 1,
-      text: `[${this.list.join(',')}]`,
-    });
-    this.list = [];
-    this.listBytes = 0;
-  }
-
-  private writeFrame(type: number, body: PreparedValue): void {
-    const { out, header } = this;
-    const frameBytes = HEADER_BYTES + body.length;
-    if (out.length > 0 && out.length + frameBytes > CHUNK_BYTES) {
-      this.chunks.push(out.finish());
-      // A chunk gets room for a whole number of such frames, so that large records waste none.
-      out.begin(Math.max(1, Math.floor(CHUNK_BYTES / frameBytes)) * frameBytes);
-    }
-    header.writeUInt8(type, 0);
-    header.writeUInt32BE(body.length, 1);
-    out.raw(header);
-    writeValue(out, body);
-  }
-}

@@ -16,6 +16,7 @@
  * Slots that no file or page covers are *unindexed*, as after a peer's snapshot or the loss of a file (index-repairer.ts).
  */
 import type { Slot } from '@kvd/paxos';
+import { partitionPoint } from '@kvd/protocol';
 import { isDamage, isUnreadable } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
 import {
@@ -65,12 +66,6 @@ export interface IndexPart extends SlotRange {
   readonly pages: readonly Page[];
 }
 
-export interface IndexListener {
-  onRepaired(reason: string): void;
-  /** Both copies of a file are damaged, so its slots are unindexed now. */
-  onDamaged(reason: string): void;
-}
-
 /** Collects the records of consecutive slots. */
 export class PageList {
   pages: OpenPage[] = [];
@@ -92,6 +87,7 @@ export class PageList {
       this.rejectionBytes < PAGE_REJECTION_BYTES;
   }
 
+  /** Called when a snapshot is captured, so that its file has whole pages. */
   endPage(): void {
     this.isOpen = false;
   }
@@ -133,7 +129,7 @@ export class CommandIndex {
   private unsavedFiles = 0;
   private knownUnindexed = { generation: -1, ranges: [] as readonly SlotRange[] };
   /** The records of the slots after `recentAfter`, which are in no file yet. */
-  private readonly recent = new PageList();
+  readonly recent = new PageList();
   private recentAfter: Slot = 0;
   private deletedThrough: Slot = 0;
   private chosenThrough: Slot = 0;
@@ -143,9 +139,10 @@ export class CommandIndex {
   constructor(
     files: MachineFiles,
     private readonly ledger: Pick<OutcomeLedger, 'agreed' | 'unfiled' | 'onFiled'>,
-    private readonly listener?: IndexListener,
+    /** Unless the file was repaired, both its copies are damaged, so its slots are unindexed now. */
+    private readonly onDamaged?: (reason: string, isRepaired: boolean) => void,
   ) {
-    this.files = new IndexFiles(files, (reason) => listener?.onRepaired(reason));
+    this.files = new IndexFiles(files, (reason) => onDamaged?.(reason, true));
   }
 
   /** Finds the files, once. A crash may have left one that a later file covers, which is passed over. */
@@ -434,11 +431,6 @@ export class CommandIndex {
 
   // Files
 
-  /** Called when a snapshot is captured, so that its file has whole pages. */
-  endPage(): void {
-    this.recent.endPage();
-  }
-
   /**
    * Writes the records through this slot, which is applied and which the log on disk has as chosen. Earlier files get the
    * outcomes that were agreed after they were written.
@@ -514,11 +506,8 @@ export class CommandIndex {
   }
 
   private async contentsOf(file: IndexedFile): Promise<readonly StoredPage[] | null> {
-    return (
-      file.pages ??
-      (await this.unlessLost(file, () => this.files.readContents(file.summary.slot)))?.pages ??
-      null
-    );
+    if (file.pages !== null) return file.pages;
+    return (await this.unlessLost(file, () => this.files.readContents(file.summary.slot)))?.pages ?? null;
   }
 
   /** Null if the file is lost. */
@@ -547,16 +536,13 @@ export class CommandIndex {
   }
 
   private reportDamage(slot: Slot): void {
-    this.listener?.onDamaged(`both copies of the file commands-${slot} are damaged`);
+    this.onDamaged?.(`both copies of the file commands-${slot} are damaged`, false);
   }
 
   private addFile(file: IndexedFile): void {
     if (file.summary.slot <= this.deletedThrough) return;
-    this.chain.splice(
-      this.chain.findLastIndex(({ summary }) => summary.slot < file.summary.slot) + 1,
-      0,
-      file,
-    );
+    const at = partitionPoint(this.chain, ({ summary }) => summary.slot < file.summary.slot);
+    this.chain.splice(at, 0, file);
     this.chainBytes += file.summary.commandBytes;
     this.unsavedFiles += 1;
     this.generation += 1;

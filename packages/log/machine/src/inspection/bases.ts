@@ -81,21 +81,10 @@ async function leadsTo(source: SlotSource, from: Base, to: Base): Promise<boolea
   const other = metadata.head.slot === to.head.slot ? await metadataOf(to) : null;
   if (other === null) return false;
   const hasOneChain = from.snapshot !== null && clusterIdOf(from.head) === clusterIdOf(to.head);
-  const summaryOf = ({
-    head: { index, clusterMs, timeMs, version },
-    sessions,
-    chain,
-    skipChecksum,
-  }: Metadata): string =>
-    JSON.stringify([
-      index,
-      clusterMs,
-      timeMs,
-      version,
-      sessions.all,
-      skipChecksum,
-      hasOneChain && chain?.toString(),
-    ]);
+  const summaryOf = ({ head, sessions, chain, skipChecksum }: Metadata): string => {
+    const position = [head.index, head.clusterMs, head.timeMs, head.version];
+    return JSON.stringify([position, sessions.all, skipChecksum, hasOneChain && chain?.toString()]);
+  };
   if (summaryOf(metadata) !== summaryOf(other))
     throw differentLineages(`they differ at index ${to.head.index}`);
   return true;

@@ -4,9 +4,10 @@
  */
 import type { Slot } from '@kvd/paxos';
 import { type ErrorCode, KvdError } from '@kvd/protocol';
-import type { AppliedSlot } from '../command-index/index-records.js';
+import { type AppliedSlot, commandsOf } from '../command-index/index-records.js';
 import type { Head, Metadata } from '../metadata/metadata.js';
 import { type Base, type Bases, intactMetadataOf } from './bases.js';
+import { ALL, at as only, IndexSet } from '../outcomes/index-set.js';
 import type { SkipList } from './skip.js';
 import { isHole, numberedSlots, outcomesIn, type SlotSource } from './source.js';
 
@@ -73,11 +74,6 @@ interface Span {
   readonly metadata: Metadata;
 }
 
-interface IndexRange {
-  readonly first: number;
-  last: number;
-}
-
 /** Goes through the states in the order of their slots, and keeps the last one that is not past the target. */
 class Search {
   private best: ReplayPlan | null = null;
@@ -85,7 +81,7 @@ class Search {
   private limit: number;
   /** The last state so far. */
   private head: Head | null = null;
-  private readonly reachable: IndexRange[] = [];
+  private readonly reachable = new IndexSet();
   private readonly damage: Set<string>;
 
   constructor(
@@ -131,11 +127,13 @@ class Search {
 
   error(): KvdError {
     const { target, reachable, skip } = this;
-    const listed = reachable.map(({ first, last }) => (first === last ? `${first}` : `${first} to ${last}`));
+    const listed = reachable
+      .rangesIn(ALL)
+      .map(({ first, end }) => (first + 1 === end ? `${first}` : `${first} to ${end - 1}`));
     const reach = listed.length === 0 ? 'no index can be reached' : `toIndex can be ${listed.join(', or ')}`;
     const refuse = (code: ErrorCode, reason: string): KvdError =>
       new KvdError(code, `${nameOf(target)} cannot be reached: ${reason}; nothing was replayed: ${reach}`);
-    if (this.isEndKnown && target.type === 'index' && target.index > (reachable.at(-1)?.last ?? 0))
+    if (this.isEndKnown && target.type === 'index' && target.index > Math.max(0, reachable.end - 1))
       return refuse('KVD_BAD_REQUEST', 'it follows the last committed command');
     if (this.isEndKnown && target.type === 'time' && target.timeMs > this.completeThroughMs)
       return refuse(
@@ -181,7 +179,7 @@ class Search {
     // A migration that follows a command is not part of the state after that command.
     const isMigrated = target.type !== 'end' && index > 0 && best?.index === index && best.version < version;
     if (!isPast && !isMigrated) this.best = { base, index, slot, version, isInsideBatch: false };
-    this.addReachable(index, index);
+    this.reachable.add(only(index));
     const metadata = await intactMetadataOf(base);
     this.head = metadata.head;
     return { base, metadata };
@@ -191,17 +189,11 @@ class Search {
     const { index, slot, timeMs, version } = head;
     if (this.isAfterTarget(timeMs)) this.limit = Math.min(this.limit, indexBefore);
     const { limit, target } = this;
-    if (applied !== null) this.addReachable(applied.firstIndex, index);
+    if (applied !== null) this.reachable.add(commandsOf(applied));
     const hasWantedCommand = applied !== null && applied.firstIndex <= limit;
     // The first configuration and the first version belong to index 0.
     if (hasWantedCommand || index === 0 || target.type === 'end')
       this.best = { base, index: Math.min(index, limit), slot, version, isInsideBatch: index > limit };
-  }
-
-  private addReachable(first: number, last: number): void {
-    const previous = this.reachable.at(-1);
-    if (previous === undefined || previous.last + 1 < first) this.reachable.push({ first, last });
-    else previous.last = last;
   }
 
   private isAfterTarget(timeMs: number): boolean {

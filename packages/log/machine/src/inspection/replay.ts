@@ -60,15 +60,11 @@ export async function replay(request: ReplayRequest): Promise<Replay> {
       'KVD_BAD_REQUEST',
       `durableIndex() is ${driver.index}, but a replay needs a machine with empty storage; the machine was not changed`,
     );
-  const planned = { source, plan, skip, driver };
   const originals = new OriginalResults(request.scratch);
-  const base = skip.affectsAnyThrough(plan.index)
-    ? await applyOriginals(planned, originals, request.scratch)
-    : plan.base;
+  const planned = { ...request, source, plan, skip, driver, originals };
+  const base = skip.affectsAnyThrough(plan.index) ? await applyOriginals(planned) : plan.base;
   const metadata = await restore(driver, base);
-  const changes = await applyWithout(planned, metadata, originals, request.onApplied).finally(() =>
-    originals.close(),
-  );
+  const changes = await applyWithout(planned, metadata).finally(() => originals.close());
   metadata.skipChecksum = skip.extendChecksum(metadata.skipChecksum);
   if (!skip.isEmpty) metadata.jumps.rewrittenThrough = plan.index;
   return { index: plan.index, ...changes, backup: async () => backupOf(driver, metadata) };
@@ -104,18 +100,15 @@ async function restore(driver: MachineDriver, base: Base): Promise<Metadata> {
   if (snapshot === null) driver.requireUnused();
   else {
     const hash = (await snapshot.summarize()).hash || null;
-    const chunks = machineBytesIn(snapshot.blocks());
-    try {
-      await driver.restore({ chunks, hash, unpublished: metadata.unpublished.splice(0) }, { index, version });
-    } finally {
-      // A restore that fails may not have read to the end, which would close the file.
-      await chunks.return(undefined);
-    }
+    // A restore that fails may not have read to the end, which would close the file.
+    await using chunks = machineBytesIn(snapshot.blocks());
+    await driver.restore({ chunks, hash, unpublished: metadata.unpublished.splice(0) }, { index, version });
   }
   return metadata;
 }
 
-interface PlannedReplay {
+interface PlannedReplay extends Pick<ReplayRequest, 'onApplied' | 'scratch'> {
+  readonly originals: OriginalResults;
   readonly source: SlotSource;
   readonly plan: ReplayPlan;
   readonly skip: SkipList;
@@ -123,12 +116,8 @@ interface PlannedReplay {
 }
 
 /** Applies the commands as the cluster has, for their results. Returns the base that takes the machine back. */
-async function applyOriginals(
-  planned: PlannedReplay,
-  originals: OriginalResults,
-  scratch: MachineFiles,
-): Promise<Base> {
-  const { skip, driver } = planned;
+async function applyOriginals(planned: PlannedReplay): Promise<Base> {
+  const { skip, driver, originals, scratch } = planned;
   let { base } = planned.plan;
   const metadata = await restore(driver, base);
   const { head } = metadata;
@@ -160,10 +149,8 @@ async function applyOriginals(
 async function applyWithout(
   planned: PlannedReplay,
   metadata: Metadata,
-  originals: OriginalResults,
-  onApplied: ReplayRequest['onApplied'],
 ): Promise<Pick<Replay, 'rejected' | 'changed'>> {
-  const { skip } = planned;
+  const { skip, originals, onApplied } = planned;
   const { head } = metadata;
   const rejected: number[] = [];
   const unreported: ReplayedEntry[] = [];

@@ -96,15 +96,13 @@ export class ArchiveRecords {
         next = range.end;
       }
     // What is decided and still unknown is lost at all members.
-    if (queue.isClosed || (late.length > 0 && !(await this.append(late)))) return;
+    if (queue.isClosed) return;
+    if (late.length > 0) {
+      const command = encodeAs(entryCodec, { type: 'late-outcomes', outcomes: late });
+      const response = await askLeader(this.log, { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command });
+      if (response.type !== 'result' || !response.result) return;
+    }
     for (const range of covered) this.owed.delete(range);
-  }
-
-  /** Returns true once the entry is committed. */
-  private async append(outcomes: readonly OutcomeRun[]): Promise<boolean> {
-    const command = encodeAs(entryCodec, { type: 'late-outcomes', outcomes });
-    const response = await askLeader(this.log, { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command });
-    return response.type === 'result' && response.result;
   }
 
   /** Makes the files name the first command that is owed. A full disk must not stop the archiving, so tick() retries a failure. */

@@ -32,7 +32,7 @@ export class SnapshotWriter {
     const { driver, commands, outcomes, schedule, snapshots, queue, ports } = this.parts;
     const { index, version, preparedSlot } = metadata.head;
     schedule.restart(snapshots.slot < preparedSlot);
-    commands.endPage();
+    commands.recent.endPage();
     const { generation } = queue;
     const startMs = ports.monotonicMs();
     try {

@@ -84,12 +84,9 @@ export class MachineState implements StateMachine, StateParts {
     this.outcomes = new OutcomeLedger(this.journal, this.driver.hasOwnStorage);
     const { accepted, chosenThrough, configurations, identity } = ports.log.recovered;
     this.lastRecoveredSlot = accepted.reduce((last, { slot }) => Math.max(last, slot), chosenThrough);
-    this.commands = new CommandIndex(ports.files, this.outcomes, {
-      onRepaired: (reason) => {
-        ports.trace.event('warn', 'file-damaged', { reason });
-        ports.listeners?.onRepair?.('history', reason);
-      },
-      onDamaged: (reason) => ports.trace.event('warn', 'file-damaged', { reason }),
+    this.commands = new CommandIndex(ports.files, this.outcomes, (reason, isRepaired) => {
+      ports.trace.event('warn', 'file-damaged', { reason });
+      if (isRepaired) ports.listeners?.onRepair?.('history', reason);
     });
     this.agreedHash = new AgreedHash(ports.files);
     this.guard = new ReplayGuard(identity, this.driver);
