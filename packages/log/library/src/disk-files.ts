@@ -226,7 +226,7 @@ class DiskDraft implements DraftFile {
     await this.onCommitted(name);
   }
 
-  async discard(): Promise<void> {
+  async [Symbol.asyncDispose](): Promise<void> {
     await Promise.allSettled([this.close(), rm(this.path, { force: true })]);
   }
 }

@@ -33,13 +33,12 @@ export interface ReadableFile extends AsyncDisposable {
   read(position: number, length: number): Promise<Buffer>;
 }
 
-export interface DraftFile {
+/** Disposing removes it, unless it was committed, and never rejects. */
+export interface DraftFile extends AsyncDisposable {
   /** The caller may reuse `bytes` once this has settled. */
   append(bytes: Uint8Array): Promise<void>;
   /** Syncs the contents, and then names the file atomically and durably. */
   commit(name: string): Promise<void>;
-  /** Removes the draft, unless it was committed. Never rejects. */
-  discard(): Promise<void>;
 }
 
 export interface MachineOptions extends Omit<LogOptions, 'snapshotIntervalMs' | 'witness'> {

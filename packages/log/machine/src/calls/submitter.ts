@@ -7,6 +7,7 @@ import type { LogHandle } from '@kvd/log-core';
 import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, KvdError, type MsgpackWriter } from '@kvd/protocol';
 import { prepareValue } from '@kvd/protocol/machine';
 import type { SubmitOptions } from '../api.js';
+import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
 import { encodedGroupCodec } from '../wire.js';
@@ -154,8 +155,8 @@ export class Submitter {
   }
 
   onStateReplaced(): void {
-    const { metadata, clusterMs, sessionIdleMs } = this.state;
-    const mayBeForgotten = clusterMs - this.seenMs > sessionIdleMs;
+    const { metadata, clusterMs, options } = this.state;
+    const mayBeForgotten = clusterMs - this.seenMs > (options.sessionIdleMs ?? SESSION_IDLE_MS);
     this.seenMs = clusterMs;
     this.sent.onStateReplaced(metadata, mayBeForgotten);
   }

@@ -329,21 +329,17 @@ export class MachineDriver {
       (chunks) => untilAborted(this.machine.restore(chunks, context), this.abandoned.signal),
       (cause) => new MachineError(`restore() failed for the snapshot at index ${context.index}`, { cause }),
     );
-    this.checkRestored(snapshot.hash, context);
+    // Replicas that all restore a snapshot wrongly agree with each other, so only the stored hash can tell.
+    const actual = snapshot.hash === null ? null : this.hashIfAvailable(context);
+    if (actual !== null && actual !== snapshot.hash)
+      throw new MachineError(
+        `restore() has not brought back the state of the snapshot at index ${context.index}: hash() differs from what it returned then. Correct restore(). If snapshot() has left something out, correct that, and rebuild the state with replayLog(). If only hash() has changed, remove it until every replica has taken a new snapshot`,
+      );
     await this.files?.remove(RESTORING);
     this.index = context.index;
     this.outbox.reset(context.index, snapshot.unpublished);
     this.baseIndex = context.index;
     this.migratedVersion = context.version;
-  }
-
-  /** Replicas that all restore a snapshot wrongly agree with each other, so only the stored hash can tell. @throws MachineError */
-  private checkRestored(expected: string | null, position: StatePosition): void {
-    const actual = expected === null ? null : this.hashIfAvailable(position);
-    if (actual !== null && actual !== expected)
-      throw new MachineError(
-        `restore() has not brought back the state of the snapshot at index ${position.index}: hash() differs from what it returned then. Correct restore(). If snapshot() has left something out, correct that, and rebuild the state with replayLog(). If only hash() has changed, remove it until every replica has taken a new snapshot`,
-      );
   }
 }
 

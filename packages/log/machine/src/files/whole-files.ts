@@ -29,18 +29,14 @@ export async function writeFile(
   name: string | (() => string),
   chunks: SnapshotChunks,
 ): Promise<number> {
-  const draft = await files.createDraft();
+  await using draft = await files.createDraft();
   let bytes = 0;
-  try {
-    for await (const chunk of chunks) {
-      await draft.append(chunk);
-      bytes += chunk.length;
-    }
-    await draft.commit(typeof name === 'string' ? name : name());
-    return bytes;
-  } finally {
-    await draft.discard();
+  for await (const chunk of chunks) {
+    await draft.append(chunk);
+    bytes += chunk.length;
   }
+  await draft.commit(typeof name === 'string' ? name : name());
+  return bytes;
 }
 
 export async function* chunksIn(files: MachineFiles, name: string): AsyncGenerator<Buffer> {

@@ -45,10 +45,7 @@ export class IndexRepairer {
 
   constructor(
     private readonly log: LogHandle,
-    private readonly state: Pick<
-      MachineState,
-      'appliedThrough' | 'commands' | 'ports' | 'queue' | 'sessionIdleMs'
-    >,
+    private readonly state: Pick<MachineState, 'appliedThrough' | 'commands' | 'options' | 'ports' | 'queue'>,
     /** Gets a message while a member that is down may have the only records, and then null. */
     private readonly onUnrepaired: (message: string | null) => void,
   ) {}
@@ -198,7 +195,7 @@ export class IndexRepairer {
     if (part !== null) return this.store(part, SALVAGED);
     const { slots } = this.log;
     const records = new PageList();
-    const number = createNumberer(new Metadata(), this.state.sessionIdleMs, (applied, bytes) => {
+    const number = createNumberer(new Metadata(), this.state.options, (applied, bytes) => {
       if (applied.slot > previousSlot) records.add(applied, bytes);
     });
     let through = 0;

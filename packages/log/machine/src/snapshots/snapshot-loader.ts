@@ -29,7 +29,7 @@ export class SnapshotLoader {
   constructor(
     private readonly parts: StateParts,
     private readonly writer: Pick<SnapshotWriter, 'cancel'>,
-    private readonly onLoaded: (metadata: Metadata) => void,
+    private readonly adopt: (metadata: Metadata, base: ReplayBase) => void,
   ) {}
 
   /**
@@ -76,15 +76,6 @@ export class SnapshotLoader {
     await driver.restore({ chunks, hash, unpublished: metadata.unpublished.splice(0) }, { index, version });
   }
 
-  private adopt(metadata: Metadata, base: ReplayBase): void {
-    const { commands, guard, schedule, snapshots } = this.parts;
-    this.onLoaded(metadata);
-    guard.base = base;
-    commands.continueFrom(metadata.head);
-    snapshots.latest = null;
-    schedule.restart(true);
-  }
-
   createInstaller(): SnapshotInstaller {
     const { ports, guard, queue } = this.parts;
     const verifier = new SnapshotVerifier();
@@ -117,7 +108,7 @@ export class SnapshotLoader {
       write: (block, done) => run(write(block), done),
       finish: (_slot, done, onStored = () => undefined, divergence = null) =>
         run(finish(onStored, divergence), done),
-      abort: () => void lastStep.then(() => draft?.discard()),
+      abort: () => void lastStep.then(() => draft?.[Symbol.asyncDispose]()),
     };
   }
 

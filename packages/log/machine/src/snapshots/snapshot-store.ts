@@ -67,11 +67,8 @@ export class SnapshotStore {
       this.queue.checkWanted(generation);
       return (name = this.nextName());
     };
-    const bytes = await writeFile(
-      this.ports.files,
-      nameIfWanted,
-      this.queue.untilCanceled(blocks, generation),
-    );
+    const wanted = this.queue.untilCanceled(blocks, generation);
+    const bytes = await writeFile(this.ports.files, nameIfWanted, wanted);
     this.onStored(name, head, bytes);
   }
 

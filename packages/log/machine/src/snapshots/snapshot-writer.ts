@@ -1,6 +1,6 @@
 /** Captures the state for a snapshot, and writes it while applying continues. */
 import type { Done } from '@kvd/log-core';
-import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { messageOf } from '@kvd/protocol';
 import type { JournalPosition } from '../outcomes/apply-journal.js';
 import { MachineError } from '../driver/machine-driver.js';
 import type { Head, Metadata } from '../metadata/metadata.js';
@@ -25,11 +25,10 @@ export class SnapshotWriter {
   constructor(
     private readonly parts: StateParts,
     private readonly onMachineFailure: (error: MachineError) => void,
-    private readonly blockBytes = PAGE_BYTES_MAX,
   ) {}
 
   capture(metadata: Metadata): void {
-    const { driver, commands, outcomes, schedule, snapshots, queue, ports } = this.parts;
+    const { driver, commands, outcomes, schedule, snapshots, queue, ports, options } = this.parts;
     const { index, version, preparedSlot } = metadata.head;
     schedule.restart(snapshots.slot < preparedSlot);
     commands.recent.endPage();
@@ -39,7 +38,7 @@ export class SnapshotWriter {
       const snapshot = driver.snapshot({ index, version });
       const checkWanted = (): void => queue.checkWanted(generation);
       this.captured = {
-        ...capture(metadata, snapshot, this.abandoned.signal, checkWanted, this.blockBytes),
+        ...capture(metadata, snapshot, this.abandoned.signal, checkWanted, options.snapshotBlockBytes),
         head: { ...metadata.head },
         journalPosition: outcomes.rotate(index),
       };

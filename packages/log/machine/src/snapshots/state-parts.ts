@@ -1,6 +1,6 @@
 /** What MachineState shares with the classes that write and load its snapshots. */
 import type { Slot } from '@kvd/paxos';
-import type { MachinePorts } from '../ports.js';
+import type { MachineOptions, MachinePorts } from '../ports.js';
 import type { ApplyJournal } from '../outcomes/apply-journal.js';
 import type { CommandIndex } from '../command-index/command-index.js';
 import type { MachineDriver } from '../driver/machine-driver.js';
@@ -14,6 +14,7 @@ export interface StateParts {
   readonly appliedThrough: Slot;
   /** The version in effect. */
   readonly version: number;
+  readonly options: MachineOptions;
   readonly ports: MachinePorts;
   readonly driver: MachineDriver;
   readonly commands: CommandIndex;

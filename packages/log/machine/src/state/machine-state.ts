@@ -25,8 +25,7 @@ import { type EncodedTimer, MachineDriver, MachineError } from '../driver/machin
 import { AgreedHash } from './agreed-hash.js';
 import { Metadata } from '../metadata/metadata.js';
 import { Contradiction, OutcomeLedger } from '../outcomes/outcome-ledger.js';
-import { ReplayGuard } from '../metadata/replay-guard.js';
-import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
+import { type ReplayBase, ReplayGuard } from '../metadata/replay-guard.js';
 import { logReachesMachine, recoverOutbox } from './outbox-recovery.js';
 import { type Callers, SlotApplier } from './slot-applier.js';
 import { SnapshotLoader } from '../snapshots/snapshot-loader.js';
@@ -55,7 +54,6 @@ export class MachineState implements StateMachine, StateParts {
   readonly loader: SnapshotLoader;
   readonly initial: InitialSnapshot;
   readonly recentEvents = new RecentEvents();
-  readonly sessionIdleMs: number;
   private hasHashFailed = false;
   private applier: SlotApplier = new SlotApplier(this);
   /** What reloads have replaced, until the metadata has caught up with the machine. */
@@ -91,18 +89,13 @@ export class MachineState implements StateMachine, StateParts {
     this.agreedHash = new AgreedHash(ports.files);
     this.guard = new ReplayGuard(identity, this.driver);
     this.guard.onMembers(configurations.at(-1)?.configuration.members ?? []);
-    this.sessionIdleMs = options.sessionIdleMs ?? SESSION_IDLE_MS;
     this.queue = new SnapshotQueue(onFailure);
     this.snapshots = new SnapshotStore(ports, this.queue, this.schedule);
-    this.writer = new SnapshotWriter(
-      this,
-      (error) => {
-        // A program that awaits a migration can do nothing before the upgrade, which needs this snapshot.
-        if (this.awaitsMigration) onFailure(error);
-      },
-      options.snapshotBlockBytes,
-    );
-    this.loader = new SnapshotLoader(this, this.writer, (metadata) => this.onLoaded(metadata));
+    this.writer = new SnapshotWriter(this, (error) => {
+      // A program that awaits a migration can do nothing before the upgrade, which needs this snapshot.
+      if (this.awaitsMigration) onFailure(error);
+    });
+    this.loader = new SnapshotLoader(this, this.writer, (metadata, base) => this.adopt(metadata, base));
     this.initial = new InitialSnapshot(this, this.loader, this.writer);
   }
 
@@ -116,7 +109,7 @@ export class MachineState implements StateMachine, StateParts {
     // Nothing tells which state a machine in memory is in. One with storage need not store the index of a rejected command.
     await this.loader.load(this.driver.hasOwnStorage && !isLagging ? 'changedIndex' : 'always');
     const { outbox } = this.driver;
-    const mayReplay = outbox.isIncomplete && (await logReachesMachine(this, this.sessionIdleMs));
+    const mayReplay = outbox.isIncomplete && (await logReachesMachine(this));
     isLagging ||= mayReplay === true;
     if (mayReplay === true && this.snapshots.latest !== null) await this.loader.load('always');
     const mayRebuild = this.ports.log.recovered.truncatedThrough === 0 && this.options.hasLostLog !== true;
@@ -423,7 +416,7 @@ export class MachineState implements StateMachine, StateParts {
     this.queue.complete(loading, done);
   }
 
-  private onLoaded(metadata: Metadata): void {
+  private adopt(metadata: Metadata, base: ReplayBase): void {
     this.earlier.push(this.metadata);
     this.metadata = metadata;
     this.unfinishedSlot = null;
@@ -434,5 +427,9 @@ export class MachineState implements StateMachine, StateParts {
     // The machine will get these commands again, and its program may have been corrected.
     this.outcomes.votes.delete(from(this.machineIndex + 1));
     this.applier = new SlotApplier(this);
+    this.guard.base = base;
+    this.commands.continueFrom(metadata.head);
+    this.snapshots.latest = null;
+    this.schedule.restart(true);
   }
 }

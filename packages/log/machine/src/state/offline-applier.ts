@@ -6,7 +6,7 @@ import type { Machine } from '../machine.js';
 import type { AppliedSlot } from '../command-index/index-records.js';
 import { MachineDriver } from '../driver/machine-driver.js';
 import type { Metadata } from '../metadata/metadata.js';
-import { SlotApplier } from './slot-applier.js';
+import { SlotApplier, type SlotApplierDependencies } from './slot-applier.js';
 
 /** Has every version, and is never called. */
 const ABSENT_MACHINE: Machine = {
@@ -22,7 +22,7 @@ const ABSENT_MACHINE: Machine = {
  */
 export function createNumberer(
   metadata: Metadata,
-  sessionIdleMs?: number,
+  options: SlotApplierDependencies['options'] = {},
   onRecord?: (applied: AppliedSlot, bytes: number) => void,
 ): (entry: Pick<SlotEntry, 'slot' | 'value'>) => AppliedSlot | null {
   const driver = new MachineDriver(ABSENT_MACHINE, null);
@@ -32,7 +32,7 @@ export function createNumberer(
     latest = applied;
     onRecord?.(applied, bytes);
   };
-  const applier = new SlotApplier({ metadata, driver, commands: { add }, sessionIdleMs });
+  const applier = new SlotApplier({ metadata, driver, commands: { add }, options });
   return ({ slot, value }) => {
     // It never pauses, so one step applies the whole slot.
     applier.apply(slot, value).next();

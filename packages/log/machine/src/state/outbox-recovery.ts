@@ -25,16 +25,14 @@ export function recoverOutbox({ driver, journal }: StateParts): void {
 }
 
 /** Whether a replay would reach the machine's last command. Null if the log cannot be read that far. */
-export async function logReachesMachine(
-  { driver, snapshots, ports }: StateParts,
-  sessionIdleMs: number,
-): Promise<boolean | null> {
+export async function logReachesMachine(state: StateParts): Promise<boolean | null> {
+  const { driver, snapshots, ports, options } = state;
   const { log, files } = ports;
   const { latest } = snapshots;
   try {
     const metadata = latest ? (await metadataIn(blocksIn(files, latest.name))).metadata : new Metadata();
     const { head } = metadata;
-    const apply = createNumberer(metadata, sessionIdleMs);
+    const apply = createNumberer(metadata, options);
     const { chosenThrough } = log.recovered;
     while (head.index < driver.index && head.slot < chosenThrough) {
       const first = head.slot + 1;

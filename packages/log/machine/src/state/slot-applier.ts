@@ -22,6 +22,7 @@ import { SESSION_IDLE_MS } from '../deduplication/sessions.js';
 import type { EventsEntry, RecentEvents } from '../events/published-events.js';
 import type { InitialSnapshot } from '../snapshots/initial-snapshot.js';
 import type { Metadata } from '../metadata/metadata.js';
+import type { MachineOptions } from '../ports.js';
 import type { OutcomeLedger } from '../outcomes/outcome-ledger.js';
 import { type OutcomeRun, OVERHEAD_BYTES } from '../outcomes/outcome-runs.js';
 
@@ -48,7 +49,7 @@ export interface Callers {
 export interface SlotApplierDependencies {
   readonly metadata: Metadata;
   readonly driver: MachineDriver;
-  readonly sessionIdleMs?: number | undefined;
+  readonly options?: Pick<MachineOptions, 'sessionIdleMs'>;
   readonly commands?: Pick<CommandIndex, 'add'>;
   readonly outcomes?: Pick<OutcomeLedger, 'record' | 'recordMissing' | 'flush'>;
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
@@ -129,7 +130,8 @@ export class SlotApplier {
   }
 
   private *applyBatch(slot: Slot, batch: Batch, results: boolean[]): Generator<Interruption, undefined> {
-    const { metadata, sessionIdleMs = SESSION_IDLE_MS } = this.deps;
+    const { metadata, options } = this.deps;
+    const sessionIdleMs = options?.sessionIdleMs ?? SESSION_IDLE_MS;
     const { head, ids, sessions } = metadata;
     head.leader = batch.ballot;
     head.clusterMs = Math.max(head.clusterMs, batch.clusterMs);

@@ -36,7 +36,7 @@ export class VirtualFiles implements MachineFiles {
       // Without a sync, a write is as quick as a read.
       append: (bytes) => this.write('read', () => parts.push(Buffer.from(bytes))),
       commit: (name) => this.write('write', () => this.put(name, Buffer.concat(parts))),
-      discard: async () => {},
+      [Symbol.asyncDispose]: async () => {},
     };
   }
 
