@@ -60,6 +60,9 @@ const SAVE_STATE_MS_MAX = 60_000;
 /** The log that is kept for lagging replicas. */
 const RETENTION_BYTES = 64 * 1024 * 1024;
 
+const storageError = (problem: string, cause: unknown): KvdError =>
+  withCause(new KvdError('KVD_STORAGE', `${problem}: ${messageOf(cause)}`), cause);
+
 export class MachineReplica<Command = unknown, Result = unknown> {
   /** For the host. */
   readonly log: ReplicatedLog;
@@ -111,9 +114,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     } catch (error) {
       const isAboutMachine =
         error instanceof MachineError || (error instanceof KvdError && error.code === 'KVD_BAD_REQUEST');
-      throw isAboutMachine
-        ? error
-        : withCause(new KvdError('KVD_STORAGE', `the snapshot cannot be read: ${messageOf(error)}`), error);
+      throw isAboutMachine ? error : storageError('the snapshot cannot be read', error);
     } finally {
       signal?.removeEventListener('abort', cancel);
     }
@@ -165,12 +166,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       onFailure: (failure) => {
         if (failure.kind === 'removed') this.memberChanges.onRemoved();
         if (!this.hasStarted && 'error' in failure && this.handle.trust.divergence === null)
-          this.fail(
-            withCause(
-              new KvdError('KVD_STORAGE', `the log cannot be replayed: ${failure.error.message}`),
-              failure.error,
-            ),
-          );
+          this.fail(storageError('the log cannot be replayed', failure.error));
         listeners?.onFailure?.(failure);
       },
       onHostMessage: (from, topic, body) => {

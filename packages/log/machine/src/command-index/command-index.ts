@@ -147,7 +147,7 @@ export class CommandIndex {
 
   /** Finds the files, once. A crash may have left one that a later file covers, which is passed over. */
   async open(throughSlot: Slot): Promise<void> {
-    const existing = [...(await this.files.list())].sort((a, b) => b - a);
+    const existing = (await this.files.list()).sort((a, b) => b - a);
     const summaries = existing.length > UNSAVED_FILES_MAX ? await this.files.summaries.read() : null;
     const saved = new Map(summaries?.map((each) => [each.slot, each]));
     let wanted = throughSlot;
@@ -389,10 +389,8 @@ export class CommandIndex {
       if (isLastResort ? isLost(error) : isDamage(error)) return null;
       throw error;
     };
-    const slots = [...(await this.files.list())].filter(
-      (slot) => slot > wanted.previousSlot && slot <= wanted.slot,
-    );
-    for (const slot of slots) {
+    for (const slot of await this.files.list()) {
+      if (slot <= wanted.previousSlot || slot > wanted.slot) continue;
       const file = await this.files.readContents(slot).catch(nullIfLost);
       if (file === null) continue;
       const range = { previousSlot: Math.max(wanted.previousSlot, file.summary.previousSlot), slot };
@@ -446,21 +444,19 @@ export class CommandIndex {
       const earlier = this.chain.filter(
         ({ summary }) => outcomes.known.rangesIn(commandsOf(summary)).length > 0,
       );
-      if (slot > previousSlot) await this.write({ previousSlot, slot, pages });
+      if (slot > previousSlot) {
+        const file = await this.files.write(slot, previousSlot, pages);
+        this.dropRecentThrough(slot);
+        this.addFile({ ...file });
+        const older = this.chain.at(-1 - FILES_WITH_CONTENTS);
+        if (older !== undefined && older.summary.firstSlot > this.deletedThrough) older.pages = null;
+      }
       const filed = through(this.storedThrough.index);
       // An old file that cannot be read must not prevent snapshots. The next one tries again.
       for (const file of earlier)
         await this.amend(file).catch(() => outcomes.delete(commandsOf(file.summary)));
       for (const range of outcomes.known.rangesIn(filed)) this.ledger.onFiled(range);
     });
-  }
-
-  private async write({ previousSlot, slot, pages }: IndexPart): Promise<void> {
-    const file = await this.files.write(slot, previousSlot, pages);
-    this.dropRecentThrough(slot);
-    this.addFile({ ...file });
-    const older = this.chain.at(-1 - FILES_WITH_CONTENTS);
-    if (older !== undefined && older.summary.firstSlot > this.deletedThrough) older.pages = null;
   }
 
   /** Writes the records that no snapshot has caused to be written, because no replay may be able to create them again. */

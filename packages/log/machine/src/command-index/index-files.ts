@@ -77,8 +77,8 @@ export class IndexFiles {
   }
 
   /** The slots that have a file. */
-  async list(): Promise<ReadonlySet<Slot>> {
-    return new Set((await this.listCopies()).map(({ number }) => number));
+  async list(): Promise<Slot[]> {
+    return [...new Set((await this.listCopies()).map(({ number }) => number))];
   }
 
   async write(slot: Slot, previousSlot: Slot, pages: readonly Page[]): Promise<FileContents> {

@@ -22,11 +22,8 @@ export interface Bases {
 
 export const bySlot = (a: Base, b: Base): number => a.head.slot - b.head.slot;
 
-export async function basesOf({
-  snapshots,
-  truncatedThrough,
-  initialSnapshot = null,
-}: SlotSource): Promise<Bases> {
+export async function basesOf(source: SlotSource): Promise<Bases> {
+  const { snapshots, truncatedThrough, initialSnapshot = null } = source;
   const bases: Base[] = truncatedThrough === 0 ? [{ head: EMPTY_HEAD, snapshot: null, initialSnapshot }] : [];
   const problems = bases.length + snapshots.length === 0 ? ['the snapshot is missing'] : [];
   for (const snapshot of snapshots) {

@@ -51,7 +51,8 @@ export class ClosedReplica implements SlotSource {
   private page = { first: 0, last: -1, outcomes: new OutcomeTable() };
 
   private constructor(
-    private readonly closed: ClosedLog,
+    private readonly log: ClosedLog['log'],
+    readonly logDamage: string | null,
     readonly files: MachineFiles,
     readonly snapshot: StoredSnapshot | null,
     /** EMPTY_HEAD if there is no snapshot, or its head is damaged. */
@@ -59,28 +60,28 @@ export class ClosedReplica implements SlotSource {
     private readonly journal: JournalContents,
     readonly initialSnapshot: StoredSnapshot | null,
   ) {
-    this.recovered = closed.log?.recovered ?? UNREADABLE_LOG;
+    this.recovered = log?.recovered ?? UNREADABLE_LOG;
     this.snapshots = snapshot === null ? [] : [snapshot];
-    const identity = closed.log?.recovered.identity ?? null;
+    const identity = log?.recovered.identity ?? null;
     // What is left of a damaged log is an earlier state of it, whose votes are valid.
     this.tail = tailOf({ ...this.recovered, identity, logDamage: null }, snapshotHead, journal);
     this.committedThrough = this.tail.provenThrough;
     this.keptThrough = this.tail.accepted.at(-1)?.slot ?? this.committedThrough;
     const { older, truncatedThrough } = this.recovered;
     this.truncatedThrough =
-      closed.log === null ? Math.max(1, snapshotHead.slot) : (older?.deletedThrough ?? truncatedThrough);
-    this.whyIncomplete = closed.damage ?? this.whyCommandsMayFollow();
+      log === null ? Math.max(1, snapshotHead.slot) : (older?.deletedThrough ?? truncatedThrough);
+    this.whyIncomplete = logDamage ?? this.whyCommandsMayFollow();
   }
 
-  static async open(closed: ClosedLog, files: MachineFiles): Promise<ClosedReplica> {
+  static async open({ log, damage }: ClosedLog, files: MachineFiles): Promise<ClosedReplica> {
     const latest = (await numberedFiles(files, SNAPSHOT_PREFIX)).at(-1);
     const snapshot = latest === undefined ? null : StoredSnapshot.ofFile(files, latest.name);
     const head = (await snapshot?.readHead()) ?? EMPTY_HEAD;
-    const journal = await new ApplyJournal(files).recover(closed.log?.recovered.chosenThrough);
+    const journal = await new ApplyJournal(files).recover(log?.recovered.chosenThrough);
     const names = await files.list();
     const hasInitial = names.includes(INITIAL_SNAPSHOT) && !names.includes(INITIAL_STATE_REPLACED);
     const initial = hasInitial ? StoredSnapshot.ofFile(files, INITIAL_SNAPSHOT) : null;
-    return new ClosedReplica(closed, files, snapshot, head, journal, initial);
+    return new ClosedReplica(log, damage, files, snapshot, head, journal, initial);
   }
 
   private whyCommandsMayFollow(): string | null {
@@ -91,10 +92,6 @@ export class ClosedReplica implements SlotSource {
     if (recovered.accepted.some(({ slot, value }) => slot > committedThrough && hasCommands(value)))
       return `the replica has received later commands, but has stopped before it learned whether they were committed; ${advice}`;
     return null;
-  }
-
-  get logDamage(): string | null {
-    return this.closed.damage;
   }
 
   /** Empty if neither the log nor the snapshot has a configuration. */
@@ -129,17 +126,12 @@ export class ClosedReplica implements SlotSource {
   }
 
   private async readCommandIndex(): Promise<CommandIndex> {
-    const commands = new CommandIndex(this.files, {
-      agreed: this.journal.agreed,
-      unfiled: new IndexSet(),
-      onFiled: () => undefined,
-    });
+    const ledger = { agreed: this.journal.agreed, unfiled: new IndexSet(), onFiled: () => undefined };
+    const commands = new CommandIndex(this.files, ledger);
     await commands.open(this.committedThrough);
     const { slot, index } = commands.storedThrough;
-    commands.continueFrom({
-      slot: Math.max(slot, this.snapshotHead.slot),
-      index: Math.max(index, this.snapshotHead.index),
-    });
+    const { snapshotHead: head } = this;
+    commands.continueFrom({ slot: Math.max(slot, head.slot), index: Math.max(index, head.index) });
     commands.trim(this.truncatedThrough, slot);
     await commands.settle();
     return commands;
@@ -147,7 +139,7 @@ export class ClosedReplica implements SlotSource {
 
   /** Accounts for every slot of the range, in order. `throughSlot` must not exceed `keptThrough`. */
   async *slots(fromSlot: Slot, throughSlot: Slot): AsyncGenerator<SlotEntry | Hole> {
-    const { log, damage } = this.closed;
+    const { log, logDamage: damage } = this;
     const { accepted } = this.tail;
     const storedThrough = Math.min(throughSlot, this.recovered.chosenThrough);
     let slot = fromSlot;
@@ -160,12 +152,7 @@ export class ClosedReplica implements SlotSource {
       const page = await asPromise<ScannedPage>((done) =>
         log.scan(slot, storedThrough, PAGE_BYTES_MAX, done),
       );
-      const holes = page.damaged.map(({ slot, reason }) => ({
-        slot,
-        throughSlot: slot,
-        reason,
-        isDamage: true,
-      }));
+      const holes = page.damaged.map((each) => ({ ...each, throughSlot: each.slot, isDamage: true }));
       if (page.entries.length + holes.length === 0)
         yield { slot, throughSlot: page.throughSlot, reason: SKIPPED, isDamage: false };
       yield* [...page.entries, ...holes].sort((a, b) => a.slot - b.slot);

@@ -69,13 +69,14 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
 /** `recoverable` says whether a replay can reach the end. */
 export async function inspectSource(source: SlotSource): Promise<LogInspection> {
   const { bases } = await basesOf(source);
-  const damage: string[] = [];
-  for (const snapshot of source.snapshots) damage.push(...[(await snapshot.verify()) ?? []].flat());
+  const damage: (string | null)[] = [];
+  for (const snapshot of source.snapshots) damage.push(await snapshot.verify());
   const intact = [];
   for (const base of bases) if (((await base.snapshot?.verify()) ?? null) === null) intact.push(base);
   const latest = intact.at(-1);
   const metadata = latest === undefined ? null : await metadataOf(latest);
   const { holes } = await readLog(source, metadata, source.committedThrough);
+  damage.push(...holes.filter((hole) => hole.isDamage).map(describeHole), source.whyIncomplete);
   const head = metadata?.head ?? EMPTY_HEAD;
   const first = intact.find((base) => base.head.slot >= source.truncatedThrough)?.head ?? head;
   return describe(head, {
@@ -84,11 +85,7 @@ export async function inspectSource(source: SlotSource): Promise<LogInspection> 
     firstIndex: first.index + 1,
     committedIndex: head.index,
     recoverable: head.version > 0 && head.slot >= source.committedThrough && source.whyIncomplete === null,
-    damage: [
-      damage,
-      holes.filter((hole) => hole.isDamage).map(describeHole),
-      source.whyIncomplete ?? [],
-    ].flat(),
+    damage: damage.filter((each) => each !== null),
   });
 }
 
@@ -123,7 +120,7 @@ function describe(
   { configurations, version, index, leader }: Head,
   source: Omit<LogInspection, 'clusterId' | 'version' | 'members' | 'index' | 'ballot'>,
 ): LogInspection {
-  const { id, snapshotIndex, firstIndex, committedIndex, recoverable, damage } = source;
+  const { id, recoverable, damage, ...indexes } = source;
   const latest = configurations.at(-1)?.configuration;
   return {
     clusterId: latest?.clusterId ?? '',
@@ -134,9 +131,7 @@ function describe(
       address,
       role,
     })),
-    snapshotIndex,
-    firstIndex,
-    committedIndex,
+    ...indexes,
     index,
     ballot: { counter: leader.counter, replicaId: leader.replicaId },
     recoverable,

@@ -42,16 +42,12 @@ export async function planReplay(
       `the skipped command ${skip.first} is part of the earliest snapshot or backup, which has index ${earliest.head.index}; nothing was replayed: give an earlier backup or archive, or skip only later commands`,
     );
   const latest = usable.findLastIndex(({ head }) => follows(target, head));
-  // This spares most replays a pass over the whole log. An error needs that pass, to name all that can be reached.
-  let plan = await new Search(source, target, skip, problems).run(
-    usable.slice(Math.max(0, latest)),
-    'target',
-  );
-  if (plan === null) {
-    const search = new Search(source, target, skip, problems);
-    plan = await search.run(usable, 'end');
-    if (plan === null) throw search.error();
-  }
+  const search = new Search(source, target, skip, problems);
+  // The first search spares most replays a pass over the whole log. An error needs that pass, to name all that can be reached.
+  const plan =
+    (await new Search(source, target, skip, problems).run(usable.slice(Math.max(0, latest)), 'target')) ??
+    (await search.run(usable, 'end'));
+  if (plan === null) throw search.error();
   skip.check(plan.index);
   return plan;
 }

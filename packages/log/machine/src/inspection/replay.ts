@@ -127,10 +127,9 @@ async function applyOriginals(planned: PlannedReplay): Promise<Base> {
       if (isContradicted) throw contradiction(head.index, { isRejected: true });
       if (skip.affects(head.index)) originals.add(outcome, events);
     },
-    shouldYield: () => false,
   });
   try {
-    while ((await steps.next()).done !== true) {
+    for await (const _ of steps) {
       if (base.snapshot === null && head.version > 0 && head.index === 0)
         base = await spool(backupOf(driver, metadata), scratch);
       await originals.flush();
@@ -139,7 +138,6 @@ async function applyOriginals(planned: PlannedReplay): Promise<Base> {
     // A program may no longer accept the command that is to be skipped, which must not prevent the recovery.
     if (!(error instanceof MachineError) || base.snapshot === null) throw error;
   } finally {
-    await steps.return();
     await originals.finish();
   }
   return base;
@@ -181,7 +179,7 @@ interface Pass {
   withhold(index: number, outcomes: Outcomes): Outcome | null;
   /** Called after each command that the machine has got. `isContradicted`: only one of the machine and the cluster has rejected it. */
   onApplied(command: EncodedCommand, outcome: Outcome, events: Uint8Array, isContradicted: boolean): void;
-  shouldYield(): boolean;
+  shouldYield?(): boolean;
 }
 
 /**
@@ -213,14 +211,10 @@ async function* applySlots(
       // A restored cluster has no history before its backup, so it could not deliver these events, and only needs their index.
       metadata.publishedIndex = Math.max(metadata.publishedIndex, outbox.lastIndex);
       outbox.dropThrough(head.index);
-      pass.onApplied(
-        command,
-        outcome,
-        events ?? NO_EVENTS,
-        original.get(head.index)?.isRejected === (outcome.type !== 'failed'),
-      );
+      const isContradicted = original.get(head.index)?.isRejected === (outcome.type !== 'failed');
+      pass.onApplied(command, outcome, events ?? NO_EVENTS, isContradicted);
     },
-    shouldYield: () => isAtTarget() || pass.shouldYield(),
+    shouldYield: () => isAtTarget() || pass.shouldYield?.() === true,
   });
   if (head.slot === plan.slot) return;
   for await (const found of source.slots(head.slot + 1, plan.slot)) {

@@ -213,14 +213,10 @@ function reconfigured(list: readonly ConfigurationAt[], replica: NewReplica): re
   return list.map(({ slot, configuration }) => ({ slot, configuration: replica.configure(configuration) }));
 }
 
-function asChosen(entry: SlotEntry, replica: NewReplica): SlotEntry {
-  const { value } = entry;
-  if (value.type !== 'configuration') return { ...entry, chosen: true };
-  return {
-    ...entry,
-    chosen: true,
-    value: { ...value, configuration: replica.configure(value.configuration) },
-  };
+function asChosen({ value, ...entry }: SlotEntry, replica: NewReplica): SlotEntry {
+  if (value.type === 'configuration')
+    value = { ...value, configuration: replica.configure(value.configuration) };
+  return { ...entry, value, chosen: true };
 }
 
 /** The new cluster's ballots continue, because a batch with a lower ballot than an earlier one has no effect (S6). */
