@@ -33,9 +33,11 @@ export class LogClock {
   ) {
     this.log = log.handle;
     const clocks = { wallMs: ports.wallMs, monotonicMs: ports.steadyMs };
+    const { cluster, identity, peers } = log.handle;
+    const isPeerUp = (id: ReplicaId): boolean => id !== identity.replicaId && peers.versionOf(id) !== null;
     this.poller = new ClockPoller({
       clocks,
-      peers: () => this.otherMembers.filter((id) => log.handle.peers.versionOf(id) !== null),
+      peers: () => cluster.members.map(({ replicaId }) => replicaId).filter(isPeerUp),
       sendToHost: (to, topic, body) => log.sendToHost(to, topic, body),
     });
     this.agreed = new AgreedClock(this.poller, clocks);
@@ -98,10 +100,5 @@ export class LogClock {
     if (this.agreed.trust !== 'unchecked') return false;
     const { members } = this.log.cluster;
     return members.filter(({ role }) => role !== 'learner').length > 1;
-  }
-
-  private get otherMembers(): ReplicaId[] {
-    const { cluster, identity } = this.log;
-    return cluster.members.map(({ replicaId }) => replicaId).filter((id) => id !== identity.replicaId);
   }
 }

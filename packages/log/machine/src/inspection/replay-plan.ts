@@ -64,12 +64,6 @@ function follows(target: ReplayTarget, { index, timeMs, preparedVersion }: Head)
   }
 }
 
-/** A base, and the metadata as of the last slot that was applied to it. */
-interface Span {
-  readonly base: Base;
-  readonly metadata: Metadata;
-}
-
 /** Goes through the states in the order of their slots, and keeps the last one that is not past the target. */
 class Search {
   private best: ReplayPlan | null = null;
@@ -94,7 +88,8 @@ class Search {
   async run(bases: readonly Base[], until: 'target' | 'end'): Promise<ReplayPlan | null> {
     const { source, skip } = this;
     const isDone = (): boolean => until === 'target' && (this.head?.index ?? 0) > this.limit;
-    let current: Span | null = null;
+    // The metadata is that of the last slot that was applied to the base.
+    let current: Awaited<ReturnType<Search['begin']>> = null;
     for (const [at, base] of bases.entries()) {
       if (isDone()) break;
       // The slots after a damaged base are applied to the one before it.
@@ -160,7 +155,7 @@ class Search {
   }
 
   /** Null if the base is damaged. */
-  private async begin(base: Base): Promise<Span | null> {
+  private async begin(base: Base): Promise<{ readonly base: Base; readonly metadata: Metadata } | null> {
     const damage = (await base.snapshot?.verify()) ?? null;
     if (damage !== null) {
       this.damage.add(damage);

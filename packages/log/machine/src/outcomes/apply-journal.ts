@@ -59,8 +59,7 @@ export class ApplyJournal {
   private readonly outcomeFiles: JournalFiles;
   private readonly appliedFiles: JournalFiles;
   private unwrittenSlots: Decoded<typeof chosenCodec>[] = [];
-  private unwrittenAgreed: OutcomeRun[] = [];
-  private unwrittenVotes: OutcomeRun[] = [];
+  private readonly unwritten: Record<'agreed' | 'votes', OutcomeRun[]> = { agreed: [], votes: [] };
   /** Null unless the machine has storage of its own. */
   private readonly outboxRecords: OutboxRecordWriter | null;
   private hasSyncedOutbox = false;
@@ -129,12 +128,8 @@ export class ApplyJournal {
     this.unwrittenSlots.push({ slot, checksum: checksumOfValue(value) });
   }
 
-  appendAgreed(runs: readonly OutcomeRun[]): void {
-    for (const run of runs) this.unwrittenAgreed.push(run);
-  }
-
-  appendVotes(runs: readonly OutcomeRun[]): void {
-    for (const run of runs) this.unwrittenVotes.push(run);
+  append(kind: 'agreed' | 'votes', runs: readonly OutcomeRun[]): void {
+    for (const run of runs) this.unwritten[kind].push(run);
   }
 
   saveDisputed(votes: readonly OutcomeRun[]): Promise<unknown> {
@@ -146,21 +141,18 @@ export class ApplyJournal {
   /** Returns true if it has written, which takes one system call. The log on disk records the slots through `chosenThrough` as chosen by now. */
   flush(chosenThrough: Slot = 0): boolean {
     const hasOutbox = this.outbox?.isUsed === true;
-    if (
-      !hasOutbox &&
-      this.unwrittenSlots.length + this.unwrittenAgreed.length + this.unwrittenVotes.length === 0
-    )
-      return false;
+    const { agreed, votes } = this.unwritten;
+    if (!hasOutbox && this.unwrittenSlots.length + agreed.length + votes.length === 0) return false;
     const blocks: BlockContent[] = [];
     if (hasOutbox)
       for (const body of this.outboxRecords?.take() ?? []) blocks.push({ kind: KIND.outbox, body });
     for (const each of this.unwrittenSlots)
       if (each.slot > chosenThrough) blocks.push({ kind: KIND.chosen, body: encodeAs(chosenCodec, each) });
-    if (this.unwrittenAgreed.length > 0) blocks.push(...blocksOf(KIND.agreed, this.unwrittenAgreed));
-    if (this.unwrittenVotes.length > 0) blocks.push(...blocksOf(KIND.votes, this.unwrittenVotes));
+    if (agreed.length > 0) blocks.push(...blocksOf(KIND.agreed, agreed));
+    if (votes.length > 0) blocks.push(...blocksOf(KIND.votes, votes));
     this.unwrittenSlots = [];
-    this.unwrittenAgreed = [];
-    this.unwrittenVotes = [];
+    agreed.length = 0;
+    votes.length = 0;
     if (blocks.length > 0) this.appliedFiles.appendAll(blocks);
     return blocks.length > 0;
   }
@@ -211,8 +203,11 @@ export async function copyOutcomes(from: MachineFiles, to: MachineFiles): Promis
   outbox.reset(recovered.through ?? 0, recovered.pending);
   outbox.isUsed = recovered.through !== null;
   const copy = new ApplyJournal(to, outbox);
-  copy.appendAgreed(agreed.runsIn(ALL));
+  copy.append('agreed', agreed.runsIn(ALL));
   // Without a majority that could repair this state, its overruled votes would only stop the new cluster.
-  copy.appendVotes(agreed.known.absentIn(ALL).flatMap((absent) => votes.runsIn(absent)));
+  copy.append(
+    'votes',
+    agreed.known.absentIn(ALL).flatMap((absent) => votes.runsIn(absent)),
+  );
   copy.rotate();
 }

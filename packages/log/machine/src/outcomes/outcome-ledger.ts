@@ -93,9 +93,9 @@ export class OutcomeLedger {
     }
     for (const each of confirmed) this.votes.delete(each);
     // In the journal, an agreed outcome cancels the votes before it, so those that it has not confirmed are written again.
-    this.journal.appendAgreed(this.hasOwnStorage ? outcomes.runsIn(range) : runs);
+    this.journal.append('agreed', this.hasOwnStorage ? outcomes.runsIn(range) : runs);
     for (const { first, end } of outcomes.known.rangesIn(range))
-      this.journal.appendVotes(this.votes.runsIn({ first, end }));
+      this.journal.append('votes', this.votes.runsIn({ first, end }));
   }
 
   /** Returns true if it has written, which takes one system call. The log on disk has the slots through `chosenThrough` as chosen. */
@@ -112,7 +112,8 @@ export class OutcomeLedger {
     const position = this.journal.rotate();
     const keepsFiles = this.votes.rejectionBytes > REJECTION_BYTES_MAX;
     if (!keepsFiles) {
-      this.journal.appendAgreed(
+      this.journal.append(
+        'agreed',
         this.unfiled.rangesIn(from(index + 1)).flatMap((range) => this.agreed.runsIn(range)),
       );
       this.unjournaled = 0;
@@ -124,7 +125,7 @@ export class OutcomeLedger {
 
   private journalVotes(): void {
     if (this.unjournaled === Number.POSITIVE_INFINITY) return;
-    this.journal.appendVotes(this.votes.runsIn(from(this.unjournaled)));
+    this.journal.append('votes', this.votes.runsIn(from(this.unjournaled)));
     this.unjournaled = Number.POSITIVE_INFINITY;
   }
 

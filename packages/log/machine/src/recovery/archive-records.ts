@@ -110,7 +110,14 @@ export class ArchiveRecords {
     const { queue, ports } = this.state;
     const update = async (): Promise<void> => {
       if (queue.isClosed) return;
-      const saved = (this.saved ??= await this.recover());
+      const saved = this.saved ?? (await numberedFiles(ports.files, OWED_PREFIX)).map(({ number }) => number);
+      if (this.saved === null && saved[0] !== undefined) {
+        // This process takes over what an earlier one owed.
+        const range = { first: saved[0], end: this.state.index + 1 };
+        this.owed.add(range);
+        void this.agreement.lookUp([range], 0);
+      }
+      this.saved = saved;
       const wanted = this.owed.head?.first;
       if (wanted !== undefined && !saved.includes(wanted))
         await writeFile(ports.files, OWED_PREFIX + wanted, []);
@@ -118,16 +125,5 @@ export class ArchiveRecords {
       this.saved = wanted === undefined ? [] : [wanted];
     };
     return this.changes.run(update).catch(() => undefined);
-  }
-
-  /** Takes over what an earlier process owed. */
-  private async recover(): Promise<readonly number[]> {
-    const saved = (await numberedFiles(this.state.ports.files, OWED_PREFIX)).map(({ number }) => number);
-    const [first] = saved;
-    if (first === undefined) return saved;
-    const range = { first, end: this.state.index + 1 };
-    this.owed.add(range);
-    void this.agreement.lookUp([range], 0);
-    return saved;
   }
 }

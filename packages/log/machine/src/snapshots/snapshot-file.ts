@@ -260,15 +260,12 @@ export async function* withHead(
 ): AsyncGenerator<Buffer> {
   let checksum = 0;
   for await (const { kind, body, bytes } of blocks) {
-    let block = bytes;
-    if (kind === KIND.head)
-      block = encodeBlockFrame(kind, encodeAs(headCodec, change(decodeAs(headCodec, body, 'head'))));
+    let changed: Uint8Array | null = null;
+    if (kind === KIND.head) changed = encodeAs(headCodec, change(decodeAs(headCodec, body, 'head')));
     if (kind === KIND.extension && chain !== null)
-      block = encodeBlockFrame(
-        kind,
-        encodeAs(extensionCodec, { ...decodeAs(extensionCodec, body, 'extension'), chain }),
-      );
-    if (kind === KIND.end) block = encodeBlockFrame(kind, encodeAs(endCodec, checksum));
+      changed = encodeAs(extensionCodec, { ...decodeAs(extensionCodec, body, 'extension'), chain });
+    if (kind === KIND.end) changed = encodeAs(endCodec, checksum);
+    const block = changed === null ? bytes : encodeBlockFrame(kind, changed);
     checksum = withBlock(checksum, block);
     yield block;
   }

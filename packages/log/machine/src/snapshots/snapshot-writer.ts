@@ -65,7 +65,7 @@ export class SnapshotWriter {
     const { queue } = this.parts;
     queue.generation += 1;
     this.captured = null;
-    if (captured !== null) void queue.run(() => captured.release());
+    if (captured !== null) void queue.run(captured.release);
   }
 
   /** A failure of the disk or the machine leaves the state in memory intact. So the log only sees that nothing has become durable. */
