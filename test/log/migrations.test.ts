@@ -67,6 +67,20 @@ test('a program that would repeat a change of version with other migrations is r
   t.equal(await totalAt(5, await open(machine), machine), 9255);
 });
 
+test('a version waits while the leader has a program that lacks one of its migrations', async (t) => {
+  const { open, openThree, closeAll } = await logCluster(t, 3);
+  await (await openThree(() => new Counter()))[0].submit(9, PATIENT);
+  await closeAll();
+  const logs = await openThree((id) => program(2, id === 1 ? [] : [2]));
+  await logs[0].transferLeadership(1, PATIENT);
+  const reason = /same migrations: replica 1 has \[\], replica 2 has \[2\], replica 3 has \[2\]/;
+  await until(() => logs.every((log) => reason.test(log.status().reason)));
+  t.equal(await logs[1].submit(1, PATIENT), 10, 'commands go on in the old version');
+  await logs[0].close();
+  const machine = program(2, [2]);
+  t.equal(await totalAt(2, await open(machine, 1), machine), 102);
+});
+
 test('reads, queries and check are told the version in effect, and not that of their program', async (t) => {
   const { open, openThree, optionsOf } = await logCluster(t, 3);
   const [first, ...others] = await openThree(() => new Counter());

@@ -395,8 +395,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   }
 
   private requireService(): MachineService {
+    if (this.service !== null && this.stopping === null) return this.service;
     this.checkOpen();
-    if (this.service !== null) return this.service;
     throw new KvdError(
       'KVD_BAD_REQUEST',
       'a witness keeps no state; submit, read and back up at another replica',

@@ -48,7 +48,7 @@ export const CHECK_THE_PROGRAM =
   'Check that all replicas run the same program, that apply() is deterministic, and that changed rules have a new version';
 
 export function placeOf({ index, agreedIndex }: Divergence): string {
-  return index === agreedIndex + 1 ? `at index ${index}` : `between index ${agreedIndex} and index ${index}`;
+  return index <= agreedIndex + 1 ? `at index ${index}` : `between index ${agreedIndex} and index ${index}`;
 }
 
 export class MachineService {
@@ -229,8 +229,8 @@ export class MachineService {
 
   private stopWithoutMajority(divergence: Divergence): void {
     const causes = this.deps.state.driver.hasHash
-      ? "Either apply() is not deterministic, or the machine's method hash() returns different values for equal states. Correct that"
-      : 'Make apply() deterministic';
+      ? "Either apply() or a migration is not deterministic, or the machine's method hash() returns different values for equal states. Correct that"
+      : 'Make apply() and the migrations deterministic';
     const advice = `${causes}, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()`;
     const message = `the replicas have diverged ${placeOf(divergence)}, and no state has a majority. ${advice}`;
     this.deps.fail(new KvdError('KVD_STATE_DIVERGED', message));
@@ -248,7 +248,8 @@ export class MachineService {
   }
 
   onPeerMessage(from: Identity, message: Message): void {
-    if (message.type === 'version-report') this.versions.onReport(from, message);
+    if (message.type === 'version-report' || message.type === 'program-report')
+      this.versions.onReport(from, message);
     else if (message.type === 'founding-query') this.founding.onQuery(from.replicaId);
     else if (message.type === 'founding-reply') this.founding.onReply(from.replicaId, message);
     else if (message.type === 'initial-snapshot-query')

@@ -7,6 +7,9 @@
  * Why it matters: once a version is in effect, every member has a snapshot of all commands of earlier versions. So a
  *   program without the old rules never replays one of them, whenever the members have crashed.
  *
+ * Rule: a version waits until all members' programs would run the same migrations for it.
+ * Why: the leader's are recorded, and every member with others would stop, even if the leader's program is the wrong one.
+ *
  * Commands are held back from when every member is reporting and able to take its snapshot. A member that then falls
  * silent may be dead, or may be blocked by that snapshot. The leader waits for it for a while, and twice as long in each
  * further attempt, up to 80 seconds. A member that keeps reporting may take as long as it needs.
@@ -82,6 +85,13 @@ export class VersionManager {
       if (!report.canSnapshot) return `${who}, which has not caught up or cannot write a snapshot`;
       return preparedVersion > current && report.snapshotSlot < preparedSlot ? `the snapshot of ${who}` : [];
     });
+    const reports = members.flatMap(({ report }) => report ?? []);
+    if (waits.length === 0 && differInMigrations(reports)) {
+      const tables = members.map(
+        ({ replicaId, report }) => `replica ${replicaId} has [${report?.migrations?.join(', ')}]`,
+      );
+      return `version ${version} waits for programs with the same migrations: ${tables.join(', ')}`;
+    }
     if (waits.length === 0) return `version ${version} is about to take effect`;
     return `${this.isUpgrading ? 'commands wait, because ' : ''}version ${version} waits for ${waits.join(', and for ')}`;
   }
@@ -118,13 +128,15 @@ export class VersionManager {
       version: state.driver.version,
       snapshotSlot: state.durableThrough,
       canSnapshot: isCaughtUp(log) && !state.schedule.hasFailed,
+      migrations: this.migrationsTo(state.driver.version),
     };
+    const type = supports(log.cluster.version, 'listed-migrations') ? 'program-report' : 'version-report';
     // Only the leader acts on reports. The others need them for their status, once there is a version to replace.
     for (const {
       identity: { replicaId },
     } of log.peers.all)
       if (replicaId === leadership.leader || state.version > 0)
-        log.peers.send<Message>(replicaId, { type: 'version-report', ...report });
+        log.peers.send<Message>(replicaId, { type, ...report });
     this.onReport(log.identity, report);
     if (leadership.isEstablished) this.lead();
   }
@@ -148,7 +160,7 @@ export class VersionManager {
     if (reports.length < replicas.length || version <= head.version) return;
     const { preparedSlot } = head;
     if (head.version === 0) return this.propose(this.changeTo(version));
-    if (!reports.every(({ canSnapshot }) => canSnapshot)) return;
+    if (!reports.every(({ canSnapshot }) => canSnapshot) || differInMigrations(reports)) return;
     this.isUpgrading = true;
     this.ableAtTick = this.ticks;
     if (head.preparedVersion !== version) this.propose({ type: 'prepare-version', version });
@@ -159,11 +171,15 @@ export class VersionManager {
   /** The entry records the migrations, because a later program may have dropped one, and would replay on the old shape. */
   private changeTo(version: number): VersionChange {
     const { version: current, preparedSlot } = this.state.metadata.head;
-    const migrations = this.state.driver.migrations.between(current, version).map((each) => each.version);
+    const migrations = this.migrationsTo(version);
     if (supports(this.log.cluster.version, 'listed-migrations'))
       return { type: 'begin-version', version, preparedSlot, migrations };
     const isMigration = current > 0 && migrations.length > 0;
     return { type: isMigration ? 'migrate-to-version' : 'set-version', version, preparedSlot };
+  }
+
+  private migrationsTo(version: number): number[] {
+    return this.state.driver.migrations.between(this.state.version, version).map((each) => each.version);
   }
 
   private propose(entry: Entry): void {
@@ -173,4 +189,13 @@ export class VersionManager {
       this.isProposing = false;
     });
   }
+}
+
+/** Compares the migrations up to the newest version that all have. */
+function differInMigrations(reports: readonly VersionReport[]): boolean {
+  const version = Math.min(...reports.map((report) => report.version));
+  const tables = reports.flatMap(
+    ({ migrations }) => migrations?.filter((each) => each <= version).join() ?? [],
+  );
+  return new Set(tables).size > 1;
 }

@@ -44,6 +44,7 @@ export interface EncodedCommand {
 
 const id = str('id', IDEMPOTENCY_KEY_BYTES_MAX);
 const version = uint('version');
+const migrations = list('migrations', MIGRATIONS_MAX, version);
 
 /** How a command without an id begins: an array of two, and the empty string. */
 const WITHOUT_ID = Uint8Array.of(0x92, 0xa0);
@@ -102,10 +103,7 @@ const ENTRIES = {
   /** Like `set-version`, with at least one migration. */
   'migrate-to-version': [8, { version, preparedSlot: uint('slot') }],
   /** Like `set-version`, with the versions whose migrations run. Requires the capability `listed-migrations`. */
-  'begin-version': [
-    9,
-    { version, preparedSlot: uint('slot'), migrations: list('migrations', MIGRATIONS_MAX, version) },
-  ],
+  'begin-version': [9, { version, preparedSlot: uint('slot'), migrations }],
   /** A chunk of the leader's outbox (published-events.ts). Requires the capability `events`. */
   events: [13, { after: uint('index'), lastIndex: uint('index'), chunk: eventChunkCodec }],
   /** The founders whose initial state is the cluster's (founding.ts). Requires the capability `one-initial-state`. */
@@ -202,6 +200,8 @@ const votes = { isCopy: bool('is copy'), votes: runsCodec };
 
 const MESSAGES = {
   'version-report': [64, versionReport],
+  /** The same, with the versions whose migrations the sender would run. Requires the capability `listed-migrations`. */
+  'program-report': [74, { ...versionReport, migrations }],
   /** Asks for the stored outcome of the command with this id and index (outcome-finder.ts). */
   'outcome-query': [65, { id, index: uint('index') }],
   'outcome-reply': [66, { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) }],
@@ -249,7 +249,7 @@ const MESSAGES = {
 
 export type Request = OneOf<typeof REQUESTS>;
 export type Response = OneOf<typeof RESPONSES>;
-export type VersionReport = Decoded<typeof versionReport>;
+export type VersionReport = Decoded<typeof versionReport> & { readonly migrations?: readonly number[] };
 export type Message<Type extends keyof typeof MESSAGES = keyof typeof MESSAGES> = OneOf<
   typeof MESSAGES,
   Type

@@ -220,7 +220,7 @@ export class MachineDriver {
     const difference = this.migrations.differenceFrom(recorded, from, version);
     if (difference !== null)
       throw new MachineError(
-        `the state must be migrated from version ${from} to ${version} after index ${index}, as the cluster has done, but ${difference}`,
+        `the cluster went from version ${from} to ${version} after index ${index}, and this replica must repeat that, but ${difference}`,
       );
     for (const migration of this.migrations.between(from, version)) {
       this.migratedVersion = version;

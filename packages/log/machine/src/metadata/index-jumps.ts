@@ -109,6 +109,6 @@ export class IndexJumps {
 export function foreignPositionError(from: number, reason: string): KvdError {
   return new KvdError(
     'KVD_COMPACTED',
-    `a reader at index ${from - 1} cannot continue in this log, because ${reason}; discard the reader's data, copy the state in read(), and continue after the index that read() gives`,
+    `a reader at index ${from - 1} cannot continue in this log, because ${reason}; discard the reader's data, copy the state with read() or a client's snapshot(), and continue after the index that it gives`,
   );
 }

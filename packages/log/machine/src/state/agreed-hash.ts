@@ -48,7 +48,7 @@ export class AgreedHash {
     const { index } = this.last;
     if (chain !== this.last.chain || contents === null || contents === this.last.contents) return null;
     return new Contradiction(
-      `the commands through index ${index} have led to another hash() than the one on which the replicas agreed then. Either the rules of apply() have changed, or it is not deterministic. Keep the old rules for the commands of the current version, and give the new rules a new version. If only hash() has changed, or you accept the new state, delete the file kvd-log/snapshots/${FILE} at every replica`,
+      `the commands through index ${index} have led to another hash() than the one on which the replicas agreed then. Either apply() or a migration has changed, or is not deterministic. Keep the old rules for the commands of the current version, and give the new rules a new version. If only hash() has changed, or you accept the new state, delete the file kvd-log/snapshots/${FILE} at every replica`,
       { index },
     );
   }

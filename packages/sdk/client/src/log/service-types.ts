@@ -56,7 +56,7 @@ type QueryResult<Query> = Query extends (...args: never) => infer Result ? Await
 /** The values of a command's field `type`. */
 type TypeOf<Command> = Command extends { readonly type: infer Type } ? Type : never;
 
-/** A {@link LogClient} that takes its commands, results, queries and events from a {@link LogService}. */
+/** What `connectLog<Service>()` returns: the methods of a {@link LogClient}, with the types of a {@link LogService}. */
 export interface ServiceClient<Service extends LogService>
   extends Omit<LogClient<CommandOf<Service>, ResultOf<Service>, EventOf<Service>>, 'submit' | 'query'> {
   /** See {@link LogClient}. The result is the one that the machine's `resultTypes` has for the command's `type`. */

@@ -23,7 +23,7 @@ export interface Diagnosis {
 
 const CAUSES = {
   determinism:
-    'apply() is not deterministic. It must not depend on Date.now(), Math.random(), or variables that machines share. Use `timeMs` of its second argument, and put random values into the command.',
+    'apply() is not deterministic, or a migration is not. It must not depend on Date.now(), Math.random(), or variables that machines share. Use `timeMs` of its second argument, and put random values into the command.',
   readOnly: 'snapshot() changes the state.',
   completeness:
     'a field is missing from the snapshot, or restore() does not bring it back as it was. Note that restore() may get the bytes in other chunks, and must await all of its work.',
