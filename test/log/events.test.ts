@@ -290,3 +290,29 @@ t.test('a recovery keeps the unpublished events of a machine with its own storag
   await recoverLog({ data });
   t.strictSame(JSON.parse(run(-1).stdout), { restores: 0, totals: [1, 2, 3] });
 });
+
+t.test('a cluster from a replay refuses a consumer that lacks events from before its base', async (t) => {
+  const { logs, log, open } = await openOne(t);
+  for (const add of [1, 2]) await log.submit({ add }, PATIENT);
+  await readAll(log);
+  const replay = await replayLog({ backup: await log.backup(), machine: new Emitter() });
+  await restoreLog({ from: await replay.backup(), data: logs.path('restored') });
+  const restored = await open({}, 'restored');
+  await restored.submit({ add: 4 }, PATIENT);
+  await t.rejects(readAll(restored, 2), { code: 'KVD_COMPACTED' });
+  t.match(await readAll(restored, 3), [[Number, 7]]);
+});
+
+t.test('with default options, a consumer continues after an hour of 100 commands a second', async (t) => {
+  const { logs, log, open } = await openOne(t);
+  const [commands, inFlight] = [360_000, 1_000];
+  // Together, that is several times what a log without events keeps.
+  const command = { events: ['x'.repeat(300)] };
+  for (let sent = 0; sent < commands; sent += inFlight)
+    await Promise.all(Array.from({ length: inFlight }, () => log.submit(command, PATIENT)));
+  await log.close();
+  const client = await logs.connect(await open());
+  let next = 1;
+  for await (const { index } of client.events({ from: 1, follow: false })) if (index === next) next += 1;
+  t.equal(next - 1, commands);
+});

@@ -74,7 +74,7 @@ test('a version waits while the leader has a program that lacks one of its migra
   const logs = await openThree((id) => program(2, id === 1 ? [] : [2]));
   await logs[0].transferLeadership(1, PATIENT);
   const reason = /same migrations: replica 1 has \[\], replica 2 has \[2\], replica 3 has \[2\]/;
-  await until(() => logs.every((log) => reason.test(log.status().reason)));
+  for (const log of logs) await until(async () => reason.test((await log.status()).reason));
   t.equal(await logs[1].submit(1, PATIENT), 10, 'commands go on in the old version');
   await logs[0].close();
   const machine = program(2, [2]);

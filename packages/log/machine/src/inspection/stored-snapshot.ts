@@ -4,7 +4,14 @@ import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { readBackup } from '../recovery/backup-format.js';
 import type { Head, Metadata } from '../metadata/metadata.js';
-import { blocksIn, headIn, metadataIn, type SnapshotSummary, summaryOf } from '../snapshots/snapshot-file.js';
+import {
+  blocksIn,
+  headIn,
+  metadataIn,
+  salvaged,
+  type SnapshotSummary,
+  summaryOf,
+} from '../snapshots/snapshot-file.js';
 import { damageOf, nullIfDamaged } from '../files/whole-files.js';
 
 export class StoredSnapshot {
@@ -37,7 +44,7 @@ export class StoredSnapshot {
 
   /** Each call returns a new copy. Null if the metadata is damaged. */
   async readMetadata(): Promise<Metadata | null> {
-    return (await metadataIn(this.blocks(), true).catch(nullIfDamaged))?.metadata ?? null;
+    return (await metadataIn(salvaged(this.blocks())).catch(nullIfDamaged))?.metadata ?? null;
   }
 
   /** Reads the whole file, once. @throws StoreError damaged */

@@ -22,7 +22,7 @@ import {
   Hash64,
 } from '@kvd/storage';
 import type { ReadSource } from '@kvd/log-core';
-import { readBlockAt } from '../files/whole-files.js';
+import { nullIfDamaged, readBlockAt } from '../files/whole-files.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
 import { SNAPSHOT_BLOCK_BYTES_MAX } from '../wire.js';
 import { jumpsCodec } from '../metadata/index-jumps.js';
@@ -209,12 +209,10 @@ export async function summaryOf(blocks: AsyncIterable<Block>): Promise<SnapshotS
 }
 
 /**
- * Reads the metadata. `end` is the block after it, with which the machine's bytes begin. With `isSalvage` it ends at the extension, if
- * there is one, so that no damage to the machine's bytes affects it. @throws StoreError damaged
+ * Reads the metadata. `end` is the block after it, with which the machine's bytes begin. @throws StoreError damaged
  */
 export async function metadataIn<B extends Block>(
   blocks: AsyncIterable<B>,
-  isSalvage = false,
 ): Promise<{ metadata: Metadata; end?: B }> {
   let metadata = new Metadata();
   let end: B | undefined;
@@ -236,11 +234,24 @@ export async function metadataIn<B extends Block>(
       const { chain, retentionMs, oldestMs } = decodeAs(extensionCodec, body, 'extension');
       metadata.chain = new Hash64(chain.a, chain.b);
       Object.assign(metadata.ids, { retentionMs, oldestMs });
-      if (isSalvage) break;
     } else break;
   }
   metadata.ids.expire(metadata.head.clusterMs);
   return { metadata, ...(end && { end }) };
+}
+
+/** Ends at damage that follows the extension, so that none in the machine's bytes makes the metadata unreadable. */
+export async function* salvaged(blocks: AsyncIterable<Block>): AsyncGenerator<Block> {
+  let hasExtension = false;
+  try {
+    for await (const block of blocks) {
+      hasExtension ||= block.kind === KIND.extension;
+      yield block;
+    }
+  } catch (error) {
+    if (!hasExtension) throw error;
+    nullIfDamaged(error);
+  }
 }
 
 /** Null for any block but the first. */
