@@ -80,7 +80,7 @@ export function keyRenewalOf(
   const former = new Map([...repetitionsIn(history.steps)].filter(([, count]) => count > 0));
   const counts = new Map(former);
   // A step inside a failed one may have begun without leaving a record.
-  const inside = [...renewed.intersection(failed)]
+  const inside = [...renewed.intersection(failed).difference(successes)]
     .map((id) => id + NESTED_STEP_SEPARATOR)
     .filter((prefix) => !standing.some((id) => id.startsWith(prefix)));
   for (const [id, count] of former)

@@ -181,6 +181,9 @@ export function needsStatements(
     remedy:
       "with each of those in 'undone' if its effect is gone, so that it gets a new idempotency key, " +
       "or in 'standing' if its effect stands or never happened, so that it keeps its key" +
+      (calls.length > 1
+        ? ". A compensation belongs in 'undone' together with the call that it has undone"
+        : '') +
       undoFirst(replaced),
     choices: [
       { ...retry, undone: [...retry.undone, ...calls] },

@@ -182,8 +182,10 @@ async function checkNotUndone({ job, access, relatives }: FailedJob): Promise<vo
   for await (const { call, ...ancestor } of relatives.ancestorsOf(job)) {
     if (call?.outcome !== 'failed') continue;
     const history = await readHistory(access.read, new QueueKeys(ancestor.queue), ancestor.id);
-    if (undoneIn(history).has(call.name))
-      throw refusalFor(job, { ...mustGoBack(ancestor, history), problem: `has undone '${call.name}'` });
+    if (!undoneIn(history).has(call.name)) continue;
+    const obstacle = mustGoBack(ancestor, history, call.name);
+    const remedy = `once it has failed, or else drop this one. Do so ${obstacle.remedy}`;
+    throw refusalFor(job, { ...obstacle, problem: `has undone '${call.name}'`, remedy });
   }
 }
 
@@ -333,7 +335,7 @@ async function checkStatements(
     throw refusal(
       `a retry of job '${job.id}' from '${mode.from}' repeats no call named '${unknown}'. Nothing was done`,
     );
-  const denied = mode.standing.find((name) => undone.has(name));
+  const denied = mode.standing.find((name) => withOuterSteps(name).some((each) => undone.has(each)));
   if (denied !== undefined)
     throw refusal(`a step has undone '${denied}', so it cannot be 'standing'. Nothing was done`);
   const calls = history.waits.filter((wait) => typeOfWait(wait) === 'child').map(({ name }) => name);

@@ -147,20 +147,25 @@ export class RunningQuery {
   }
 }
 
-/** It is a class, because an object literal with a getter costs as much as a small query. */
+/** It is a class, because an object literal with a getter of its own costs as much as a small query. */
 class Context implements QueryContext {
   readonly index: number;
   readonly version: number;
+  declare readonly signal: AbortSignal;
   readonly #query: RunningQuery;
+  /** The field is the object's own, so that a copy of the context has it too. */
+  static readonly #signal: PropertyDescriptor = {
+    enumerable: true,
+    get(this: Context) {
+      return this.#query.controller.signal;
+    },
+  };
 
   constructor({ index, version }: ReadContext, query: RunningQuery) {
     this.index = index;
     this.version = version;
     this.#query = query;
-  }
-
-  get signal(): AbortSignal {
-    return this.#query.controller.signal;
+    Object.defineProperty(this, 'signal', Context.#signal);
   }
 }
 

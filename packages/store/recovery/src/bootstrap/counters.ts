@@ -45,8 +45,10 @@ export function revisionStepAt(
   if (timeMs !== null && createdMs < timeMs) return randomStep;
   const restores = Math.floor(slot / SLOT_STEP) + 1;
   const byClock = (createdMs - EPOCH_MS) * REVISIONS_PER_MS + restores * STEP_MIN - revision;
-  const byAge = timeMs === null ? randomStep : STEP_MIN + (createdMs - timeMs) * REVISIONS_PER_MS;
-  const step = [Math.max(byClock, byAge), byAge].find((each) => revision + each <= FIRST_REVISION_MAX);
+  const byAge = STEP_MIN + (createdMs - (timeMs ?? createdMs)) * REVISIONS_PER_MS;
+  const steps =
+    timeMs === null ? [byClock].filter((each) => each >= byAge) : [Math.max(byClock, byAge), byAge];
+  const step = steps.find((each) => revision + each <= FIRST_REVISION_MAX);
   return Math.floor(step ?? randomStep);
 }
 

@@ -34,6 +34,11 @@ test('a cluster that was ahead of the clock is continued a billion higher, and m
   t.equal(firstRevision(busy, 60_000), firstRevision(busy, 0) + 60 * 10_000);
 });
 
+test('recoveries of a restored cluster whose last time is unknown are in order too', async (t) => {
+  const former = { revision: firstRevision(BACKUP, 0), slot: SLOT_STEP + 50, timeMs: null };
+  t.equal(firstRevision(former, DAY_MS + 60_000, 0), firstRevision(former, DAY_MS, 0.9) + 60 * 10_000);
+});
+
 test('restores differ if the clock is behind the backup or far ahead', async (t) => {
   for (const afterMs of [-DAY_MS, 36_500 * DAY_MS])
     t.ok(firstRevision(BACKUP, afterMs, 0.6) - firstRevision(BACKUP, afterMs, 0.4) > 1e9);

@@ -21,7 +21,8 @@ export const SNAPSHOT_RESTORE_HELP = [
   'A restore never overwrites anything. If it is interrupted, delete the directories that it created, ' +
     'and run it again. It prints the content hash, and in JSON also the stateHash that all new replicas ' +
     'report at first. A --revision-step must exceed the number of changes that were made after the ' +
-    'backup, in the old cluster or in an earlier restore. Workflows need revisions below 3.9 trillion.',
+    'backup, in the old cluster or in an earlier restore. Workflows need revisions below 3.9 trillion, ' +
+    'and below 976 billion while a replica or worker of release 0.11.0 runs.',
   'With --erasures, the restore applies every listed erasure that the backup lacks, and prints the time ' +
     'of the last one in the list. Each keeps its time, author and reason, but may get another number. ' +
     'Values that were written after an erasure are kept. The data passes through --scratch, which needs ' +
