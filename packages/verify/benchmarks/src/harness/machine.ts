@@ -1,6 +1,7 @@
 /** Describes the machine on which a benchmark runs. */
-import { readFileSync } from 'node:fs';
+import { closeSync, constants, openSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs';
 import os from 'node:os';
+import path from 'node:path';
 
 export interface Machine {
   readonly cpu: string;
@@ -40,6 +41,21 @@ export function formatMachine(machine: Machine): string {
   ];
   if (loadBefore > cores / 4) lines.push('The machine is busy, so the results are unreliable.');
   return lines.join('\n');
+}
+
+/** The median time of a synced write into room that was written before, which is how a write-ahead log writes. */
+export function formatSyncTime(directory: string): string {
+  const [pages, page, file] = [501, Buffer.alloc(4096, 1), path.join(directory, 'sync-time')];
+  writeFileSync(file, Buffer.alloc(pages * page.length), { flush: true });
+  const descriptor = openSync(file, constants.O_WRONLY | constants.O_DSYNC);
+  const timesMs = Float64Array.from({ length: pages }, () => {
+    const startMs = performance.now();
+    writeSync(descriptor, page);
+    return performance.now() - startMs;
+  });
+  closeSync(descriptor);
+  rmSync(file);
+  return `a sync takes ${Math.round(1_000 * (timesMs.sort()[pages >> 1] as number))} µs`;
 }
 
 function filesystemOf(directory: string): string {

@@ -1,7 +1,7 @@
 /** `kvd/log` under the loads of a service that follows the guide (BENCHMARKS.md, "The loads of a service"). */
 import { fileURLToPath } from 'node:url';
 import { defineBenchmark, integerOption, listOption, numberOption } from '../benchmark.js';
-import { describeMachine, formatMachine } from '../harness/machine.js';
+import { describeMachine, formatMachine, formatSyncTime } from '../harness/machine.js';
 import { fetchJson } from '../harness/probes.js';
 import { Sandbox } from '../harness/sandbox.js';
 import { formatSpread, markdownTable } from '../harness/table.js';
@@ -98,7 +98,7 @@ export const benchmark = defineBenchmark({
   },
 
   async run({ rounds, seconds, loads: names, minutes }, sandbox) {
-    console.log(`${formatMachine(describeMachine(sandbox.root))}\n`);
+    console.log(`${formatMachine(describeMachine(sandbox.root))}\n${formatSyncTime(sandbox.root)}\n`);
     if (minutes > 0) return soak(minutes, sandbox);
     const loads = ((names.length > 0 ? names : Object.keys(KINDS)) as Name[]).map((name) => ({
       name,

@@ -2,7 +2,7 @@
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { defineBenchmark, integerOption, numberOption } from '../benchmark.js';
-import { describeMachine, formatMachine } from '../harness/machine.js';
+import { describeMachine, formatMachine, formatSyncTime } from '../harness/machine.js';
 import { missingFromPath } from '../harness/programs.js';
 import { type CommandLine, Sandbox } from '../harness/sandbox.js';
 import { formatNumber, formatSpread, markdownTable } from '../harness/table.js';
@@ -39,7 +39,7 @@ export const benchmark = defineBenchmark({
 
   async run({ rounds, seconds, objects }, sandbox) {
     const env = { HEAP_OBJECTS: String(objects) };
-    console.log(`${formatMachine(describeMachine(sandbox.root))}\n`);
+    console.log(`${formatMachine(describeMachine(sandbox.root))}\n${formatSyncTime(sandbox.root)}\n`);
     const systems = [
       { name: 'kvd/log', program: KVD_LOG, rates: [] as number[][] },
       { name: 'the floor', program: FLOOR, rates: [] },
