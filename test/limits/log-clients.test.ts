@@ -28,10 +28,10 @@ const TRANSFER_BYTES = 128 * MIB;
 const LARGE = 1_000_000;
 const LARGE_NUMBER = Buffer.from(String(LARGE));
 
-async function startReplica(t: Test) {
+async function startReplica(t: Test, stateMib = 0) {
   const data = mkdtempSync(path.join(tmpdir(), 'kvd-log-'));
   const address = await freeAddress();
-  const options = JSON.stringify({ data, listen: address, retainBytes: 2 ** 30 });
+  const options = JSON.stringify({ data, listen: address, retainBytes: 2 ** 30, stateMib });
   const child = fork(path.join(root, 'test/limits/support/log-replica.mjs'), [options]);
   const exited = once(child, 'exit');
   await once(child, 'message');
@@ -170,6 +170,16 @@ test('readers that take one page of large entries', async (t) => {
   );
   t.ok(responses.filter(isRefusal).length >= 9 * 256);
   await replica.verify();
+});
+
+test('copies of a large state that take one page', async (t) => {
+  const replica = await startReplica(t, 64);
+  const raws = await Promise.all(times(20, () => replica.webSocket()));
+  const responses = await Promise.all(
+    raws.flatMap(({ request }) => times(8, (reader) => request({ type: 'read-snapshot', reader, from: 0 }))),
+  );
+  t.equal(responses.filter(isRefusal).length, 9 * 16);
+  await replica.verify(512);
 });
 
 test('results of clients that have gone without an acknowledgment', async (t) => {

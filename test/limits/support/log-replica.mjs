@@ -4,13 +4,16 @@ import { openLog } from '@kvd/log-library';
 
 const sized = (bytes) => (typeof bytes === 'number' ? new Uint8Array(bytes) : null);
 const unsettled = [];
+const { stateMib = 0, ...options } = JSON.parse(process.argv[2]);
+const state = Array(stateMib).fill(new Uint8Array(2 ** 20));
 const log = await openLog({
-  ...JSON.parse(process.argv[2]),
-  machine: { apply: sized, snapshot: () => [], restore: () => undefined },
+  ...options,
+  machine: { apply: sized, snapshot: () => state, restore: () => undefined },
   clients: {
     check: () => true,
     queries: { sized, never: () => new Promise((resolve) => unsettled.push(resolve)) },
     entries: () => true,
+    snapshot: () => true,
   },
 });
 /** On Linux, maxRSS begins at the size of the process that has forked this one. */
