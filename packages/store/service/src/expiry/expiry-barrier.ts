@@ -23,6 +23,7 @@ export interface ExpiryBarrierDependencies {
   readonly clock: Pick<LeaderClock, 'nowMs'>;
   /** Makes the leader expire the due keys without waiting for its timer. */
   readonly expireNow: () => void;
+  readonly pumpSoon: () => void;
   readonly serve: (pending: KvRequest, slot: Slot) => void;
 }
 
@@ -88,6 +89,8 @@ export class ExpiryBarrier {
   wait(pending: KvRequest): void {
     this.waiting.push(pending);
     this.deps.expireNow();
+    // The log may have decided while the read was on the disk.
+    if (this.deps.state.isExpiryDecided(this.dueMsOf(pending))) this.deps.pumpSoon();
   }
 
   /** Serves the reads for which the log has decided. */

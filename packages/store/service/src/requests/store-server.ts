@@ -70,6 +70,7 @@ export class StoreServer {
       state,
       clock: this.leaderClock,
       expireNow: deps.expireNow,
+      pumpSoon: () => this.log.loop.drainAtEndOfTurn(),
       serve: this.serve,
     });
     this.reader = new StateReader(
