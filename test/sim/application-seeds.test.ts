@@ -81,6 +81,14 @@ test('random runs pass with directories that are restored from different moments
   t.strictSame(found, []);
 });
 
+test('a founder that is removed at the founding is not chosen for its state', async (t) => {
+  t.equal((await runApplication(HOLDING, 4321985370)).violation?.message, undefined);
+});
+
+test('a response that waits for a slot is sent when a snapshot covers it', async (t) => {
+  t.equal((await runApplication(HOLDING, 4321982353)).violation?.message, undefined);
+});
+
 test('a replica that asks a joining one for a snapshot turns to a member', async (t) => {
   t.equal((await runApplication(upgrading(IN_MEMORY), 8800743)).violation, null);
   t.equal((await runApplication(upgrading(STORED), 8800938)).violation, null);

@@ -81,6 +81,8 @@ export class MainLoop {
   afterInput: (() => void) | null = null;
   /** The slot of which the service last wanted the log on disk to say that it is chosen, until it does. */
   private awaitedOnDisk: Slot | null = null;
+  /** The last applied slot when the service was last resumed. */
+  private resumedThrough: Slot = 0;
   /** What noteChanges() saw last. */
   private softState: SoftState | null = null;
   private trust: StateTrust | null = null;
@@ -132,7 +134,10 @@ export class MainLoop {
   applyChosenSlots(input: LoopInput): void {
     const { node, ports, stateManager } = this.deps;
     const { chosenThrough } = node;
-    const waitingSlots = chosenThrough - ports.state.appliedThrough;
+    const { appliedThrough } = ports.state;
+    // A snapshot that is being installed moves the state between two runs.
+    this.due.service ||= appliedThrough !== this.resumedThrough;
+    const waitingSlots = chosenThrough - appliedThrough;
     this.isApplyDeferred = waitingSlots > 0 && input === 'replication' && this.mayDeferApply(waitingSlots);
     if (waitingSlots <= 0 || this.isApplyDeferred) return;
     if (stateManager.applier.queuedBytes >= EARLY_NOTICE_BYTES) this.notifyChosenBeforeApplying();
@@ -142,7 +147,8 @@ export class MainLoop {
 
   /** Continues all that may wait for an applied slot, a response or a tick. */
   private resumeService(): void {
-    const { stateManager, service, requests, notifier } = this.deps;
+    const { stateManager, service, requests, notifier, ports } = this.deps;
+    this.resumedThrough = ports.state.appliedThrough;
     service.publishChanges?.();
     requests.pump();
     service.resumeQueuedWork();
