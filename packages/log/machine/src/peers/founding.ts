@@ -86,7 +86,11 @@ export class Founding {
     const { log, summaries, summary: own } = this;
     if (own === null || inquiry.mayBeAnswered || this.isProposing) return;
     summaries.set(log.identity.replicaId, own);
-    const all = [...summaries].flatMap(([id, each]) => (each.isFounder ? { id, ...each } : []));
+    // A founder that has been removed meanwhile would send its state to nobody.
+    const all = log.cluster.members.flatMap(({ replicaId: id }) => {
+      const each = summaries.get(id);
+      return each?.isFounder === true ? { id, ...each } : [];
+    });
     const ranked = all.map(({ id, checksum, hash, bytes }) => ({
       id,
       bytes,

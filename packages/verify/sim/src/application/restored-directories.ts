@@ -79,9 +79,13 @@ class RestoredWorld extends LogWorld<RestoredHost> {
     this.startHosts();
     this.call();
     const order = random.sample(hosts, hosts.length);
-    for (const [i, host] of order.entries())
-      clock.at(FIRST_COPY_MS + i * COPY_EVERY_MS, () => this.copy(host));
-    clock.at(FIRST_COPY_MS + hosts.length * COPY_EVERY_MS, () => this.restore(order.at(-1) as RestoredHost));
+    const beginCopies = (): void => {
+      // A founder that is down at the founding copies a peer's state, and is then no independent witness of a log (S12).
+      if (hosts.some(({ history }) => history.length === 0)) return clock.after(COPY_EVERY_MS, beginCopies);
+      for (const [i, host] of order.entries()) clock.after(i * COPY_EVERY_MS, () => this.copy(host));
+      clock.after(hosts.length * COPY_EVERY_MS, () => this.restore(order.at(-1) as RestoredHost));
+    };
+    clock.at(FIRST_COPY_MS, beginCopies);
     while (this.violation === null && this.serving.size < hosts.length && this.step()) {
       await new Promise((resolve) => nextTick(resolve));
       this.network.flush();
