@@ -47,6 +47,7 @@ test('an empty founder that answers first does not replace the state of slow one
     first.read(() => undefined, { timeoutMs: 4_000 }),
     { code: 'KVD_TIMEOUT' },
   );
+  t.match(await first.status(), { ready: false, reason: /have not agreed on the initial state/ });
   release();
   t.equal(await first.submit(1, PATIENT), 701);
 });

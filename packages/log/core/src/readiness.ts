@@ -9,6 +9,7 @@ export type ReadinessSources = Pick<
   ReplicaComponents,
   | 'identity'
   | 'ports'
+  | 'service'
   | 'node'
   | 'logDriver'
   | 'neighbors'
@@ -65,7 +66,8 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
       trust.isCopy ? "this replica's state is a mere copy of a peer's, so it does not count" : '',
       'if a voter is down, start it with the same program, and otherwise recover the cluster from the replica that you trust',
     );
-  return trust.isConfirmed ? '' : 'it is waiting for the other replicas to confirm its history';
+  if (!trust.isConfirmed) return 'it is waiting for the other replicas to confirm its history';
+  return deps.service.whyNotReady?.() ?? '';
 }
 
 function whyNoLeader(deps: ReadinessSources, roleReason: string): string {

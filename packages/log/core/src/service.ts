@@ -46,6 +46,8 @@ export interface LogService {
    */
   resumeQueuedWork(): void;
   slotUrgency(): SlotUrgency;
+  /** Why the service cannot serve yet although the log could, or ''. */
+  whyNotReady?(): string;
 
   // What happens to the state machine
 

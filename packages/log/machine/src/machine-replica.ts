@@ -235,6 +235,10 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       },
       describeDivergence: (divergence) =>
         `the same commands have left it in another state than the majority ${placeOf(divergence)}. ${CHECK_THE_PROGRAM}`,
+      whyNotReady: () =>
+        this.state?.isFounded === false && this.handle.cluster.members.length > 1
+          ? 'the founders have not agreed on the initial state yet, which takes a majority of those with a machine'
+          : '',
       slotUrgency: () => (this.waiters.all.length > 0 || this.service?.awaitsSlots ? 'apply' : 'none'),
       retainFrom: () =>
         Math.min(
