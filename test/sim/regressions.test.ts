@@ -11,6 +11,7 @@ import { mustBeFound } from './support/hunt.js';
 const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [184, null, null],
   [7301100193, null, null],
+  [7301100713, null, null],
   [1133, 3, null],
   [10218, null, null],
   [20028, null, null],

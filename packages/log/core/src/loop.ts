@@ -132,11 +132,11 @@ export class MainLoop {
   }
 
   applyChosenSlots(input: LoopInput): void {
-    const { node, ports, stateManager } = this.deps;
+    const { node, ports, stateManager, service } = this.deps;
     const { chosenThrough } = node;
     const { appliedThrough } = ports.state;
     // A snapshot that is being installed moves the state between two runs.
-    this.due.service ||= appliedThrough !== this.resumedThrough;
+    this.due.service ||= appliedThrough !== this.resumedThrough || service.needsEveryPass?.() === true;
     const waitingSlots = chosenThrough - appliedThrough;
     this.isApplyDeferred = waitingSlots > 0 && input === 'replication' && this.mayDeferApply(waitingSlots);
     if (waitingSlots <= 0 || this.isApplyDeferred) return;

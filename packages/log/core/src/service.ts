@@ -45,6 +45,8 @@ export interface LogService {
    * a response. Called at the end of a pass, unless only replication has moved on (loop.ts). If it gives the log work, another pass follows at once.
    */
   resumeQueuedWork(): void;
+  /** True while queued work waits for something that changes outside the main loop. Every pass then resumes it. */
+  needsEveryPass?(): boolean;
   slotUrgency(): SlotUrgency;
   /** Why the service cannot serve yet although the log could, or ''. */
   whyNotReady?(): string;

@@ -113,6 +113,8 @@ export class Replica implements ReplicaApi, TransportHandler {
       },
       onTick: (wallMs) => this.onTick(wallMs),
       publishChanges: () => this.store?.publishChanges(),
+      // Any read's search on the disk may show that no key is due.
+      needsEveryPass: () => this.store?.server.expiryBarrier.hasWaitingReads === true,
       resumeQueuedWork: () => {
         this.requests.staleReads.pump();
         this.store?.resumeQueuedWork();
