@@ -15,6 +15,7 @@ import { filesNamed, readArguments, USAGE, UsageError } from './lib/test-argumen
 import { watchTests } from './lib/watch-tests.mjs';
 import { setup, SetupError } from './setup.mjs';
 import {
+  hasPins,
   isBackground,
   isLong,
   isRepeated,
@@ -115,7 +116,7 @@ function continueFrom(output) {
 
 /** Each command has a record of its own, so that running a single file does not replace that of a long run. */
 function openRecord(files) {
-  const parts = ['search', 'all', 'ci'].filter((flag) => flags[flag]);
+  const parts = ['search', 'pin', 'all', 'ci'].filter((flag) => flags[flag]);
   if (names.length > 0 || flags.grep !== undefined) {
     const selection = JSON.stringify([names.length > 0 ? files.toSorted() : null, flags.grep]);
     parts.push(createHash('sha256').update(selection).digest('hex').slice(0, 8));
@@ -226,8 +227,9 @@ async function runFile(file, seed, priority) {
     priority,
     isFullSize: flags.all,
     isSearch: flags.search,
+    updatesPins: flags.pin,
     seed,
-    timeoutS: Number(flags.timeout ?? timeoutSecondsOf(file, flags.all || flags.search)),
+    timeoutS: Number(flags.timeout ?? timeoutSecondsOf(file, flags.all || flags.search || flags.pin)),
     failOnSkip: flags['fail-on-skip'],
     grep: flags.grep,
     showsOutput: names.length > 0,
@@ -243,6 +245,7 @@ async function runFile(file, seed, priority) {
 
 function chosen(files) {
   if (names.length > 0) return named(files);
+  if (flags.pin) return files.filter(hasPins);
   if (flags.search) return files.filter(isSearched);
   if (flags.all) return files.filter((file) => tierOf(file) !== 'search');
   return files.filter((file) => tierOf(file) === (flags.ci ? 'ci' : 'quick'));

@@ -34,6 +34,8 @@ const BACKGROUND = [
 export const isSearched = (file) => isRandomized(file) || uses(file, /(?<!function )\bscaled\(/);
 /** It repeats these with further seeds, until its time budget is used up. */
 export const isRepeated = (file) => isBackground(file) && isRandomized(file);
+/** `npm run test:pin` runs the files whose planted bugs have pinned seeds. */
+export const hasPins = (file) => uses(file, /\/pinned-bug\.js'|\bimplementationChecks\(/);
 
 const isRandomized = (file) => uses(file, /(?<!function )\btestSeeds?\(|from 'fast-check'/);
 

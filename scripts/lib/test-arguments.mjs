@@ -12,6 +12,7 @@ export const USAGE = `Usage: npm test -- [FILE or FOLDER ...] [FLAGS]
   npm test -- --ci            the files that .ci/run adds to it
   npm run test:all            the quick, ci and nightly tiers, with the large cases
   npm run test:search         the explorers and all randomized files, with fresh seeds, within a time budget
+  npm run test:pin            finds new seeds for the planted bugs whose pins are missing or stale
   npm test -- test/jobs       the given files or folders, whatever their tier
 
   --grep PATTERN              runs only the top-level tests whose names match this regular expression
@@ -29,6 +30,7 @@ const SWITCHES = [
   'ci',
   'all',
   'search',
+  'pin',
   'resume',
   'failed',
   'watch',
@@ -55,6 +57,7 @@ export function readArguments() {
     throw new UsageError(
       '--minutes is the budget of npm run test:search. The other suites always run to their end',
     );
+  if (flags.pin) flags.grep ??= 'planted bug';
   return { flags, names };
 }
 

@@ -34,6 +34,7 @@ function prioritize(pid, priority) {
  * @param bundle the compiled file (bundle-tests.mjs)
  * @param options.isFullSize whether the large cases run (test/support/scale.ts)
  * @param options.isSearch whether randomized tests use their larger size
+ * @param options.updatesPins whether a planted bug with a missing or stale pin gets a new one
  * @param options.seed the file's KVD_TEST_SEED, or undefined for the fixed seeds
  * @param options.timeoutS the time after which the file fails
  * @param options.failOnSkip whether a skip that allowed-skips.mjs does not list is a failure
@@ -43,7 +44,7 @@ function prioritize(pid, priority) {
 export async function runTestFile(
   file,
   bundle,
-  { priority, isFullSize, isSearch, seed, timeoutS, failOnSkip, grep, showsOutput },
+  { priority, isFullSize, isSearch, updatesPins, seed, timeoutS, failOnSkip, grep, showsOutput },
 ) {
   const counts = { passed: 0, failed: 0, skipped: 0 };
   const notes = [];
@@ -73,7 +74,7 @@ export async function runTestFile(
   });
 
   const startedAt = performance.now();
-  const options = { isFullSize, isSearch, seed, timeoutS, grep };
+  const options = { isFullSize, isSearch, updatesPins, seed, timeoutS, grep };
   const { exitCode, interrupted, isTimedOut } = await runInScratch(file, bundle, options, (child) => {
     prioritize(child.pid, priority);
     child.stdout.pipe(parser);
@@ -114,7 +115,12 @@ export async function runTestFile(
 }
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
-async function runInScratch(file, bundle, { isFullSize, isSearch, seed, timeoutS, grep }, onSpawn) {
+async function runInScratch(
+  file,
+  bundle,
+  { isFullSize, isSearch, updatesPins, seed, timeoutS, grep },
+  onSpawn,
+) {
   const scratch = new Scratch(file);
   let timer;
   let isTimedOut = false;
@@ -128,6 +134,7 @@ async function runInScratch(file, bundle, { isFullSize, isSearch, seed, timeoutS
         KVD_TEST_FULL: isFullSize ? '1' : undefined,
         KVD_TEST_SEARCH: isSearch ? '1' : undefined,
         KVD_TEST_SEED: seed,
+        KVD_UPDATE_PINS: updatesPins ? '1' : undefined,
         TAP: '1',
         TAP_GREP: grep === undefined ? undefined : `/${grep}/`,
         // tap would remove a test's folder before the teardown that stops the replica which writes there.

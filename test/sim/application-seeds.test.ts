@@ -16,6 +16,7 @@ import {
 import type { OrderedLogStore } from '@kvd/storage';
 import { test } from 'tap';
 import { scaled } from '../support/scale.js';
+import { describeViolation, testPinnedBug } from '../support/pinned-bug.js';
 import { firstSeed } from './support/first-seed.js';
 import { deposit, HoldingLedger, Ledger, StoredLedger, TransactionalLedger } from './support/ledger.js';
 import { say } from './support/say.js';
@@ -132,15 +133,16 @@ function finds(
   application: Application | 'restored directories' = IN_MEMORY,
   { first, step } = { first: 1, step: 1 },
 ): void {
-  test(`a planted bug is found: ${name}`, async (t) => {
-    for (let seed = first; seed < first + SEEDS_PER_BUG_MAX * step; seed += step) {
+  testPinnedBug('application', {
+    name,
+    search: { count: SEEDS_PER_BUG_MAX, first, step },
+    expected,
+    async run(seed) {
       const { violation } = await (application === 'restored directories'
         ? runRestoredDirectories(seed, { overrides })
         : runApplication(application, seed, { overrides }));
-      if (violation !== null)
-        return void t.match(`${violation.rule}: ${violation.message}`, expected, `seed ${seed}`);
-    }
-    t.fail('no seed exposes it');
+      return describeViolation(violation);
+    },
   });
 }
 
@@ -152,9 +154,7 @@ const PROTOCOL_BUGS = {
   'read-without-round': /^linearizability/,
 };
 for (const [name, expected] of Object.entries(PROTOCOL_BUGS)) {
-  // The seed is one of the store's runs, and would switch off the WAL.
-  const { seed: _seed, ...overrides } = PLANTED_BUGS.find((bug) => bug.name === name) ?? {};
-  finds(name, expected, overrides);
+  finds(name, expected, { ...PLANTED_BUGS.find((bug) => bug.name === name), skipsBackgroundWork: false });
 }
 
 function inReplica(plant: (replica: MachineReplica) => unknown): ReplicaOverrides {

@@ -4,6 +4,7 @@ import { type Application, runApplication, wrap } from '@kvd/sim';
 import { test } from 'tap';
 import { testRuns } from '../support/random.js';
 import { scaled } from '../support/scale.js';
+import { describeViolation, testPinnedBug } from '../support/pinned-bug.js';
 import { firstSeed } from './support/first-seed.js';
 import { deposit, HoldingLedger, Ledger, StoredLedger, TransactionalLedger } from './support/ledger.js';
 
@@ -73,16 +74,15 @@ function finds(
   plant: (state: State, replica: MachineReplica) => unknown,
   application = IN_MEMORY,
 ): void {
-  test(`a planted bug is found: ${name}`, async (t) => {
-    const overrides = {
-      machineReplica: (replica: MachineReplica) => void (replica.state && plant(replica.state, replica)),
-    };
-    for (let seed = 2; seed <= 2 * SEEDS_PER_BUG_MAX; seed += 2) {
-      const { violation } = await runApplication(application, seed, { overrides });
-      if (violation !== null)
-        return void t.match(`${violation.rule}: ${violation.message}`, expected, `seed ${seed}`);
-    }
-    t.fail('no seed exposes it');
+  const overrides = {
+    machineReplica: (replica: MachineReplica) => void (replica.state && plant(replica.state, replica)),
+  };
+  testPinnedBug('events', {
+    name,
+    search: { count: SEEDS_PER_BUG_MAX, first: 2, step: 2 },
+    expected,
+    run: async (seed) =>
+      describeViolation((await runApplication(application, seed, { overrides })).violation),
   });
 }
 

@@ -16,6 +16,7 @@ import { simulate } from '@kvd/sim/simulate';
 import { test } from 'tap';
 import { testRuns } from '../support/random.js';
 import { scaled } from '../support/scale.js';
+import { describeViolation, testPinnedBug } from '../support/pinned-bug.js';
 import { firstSeed } from './support/first-seed.js';
 import { type Chunks, type Deposit, deposit, HoldingLedger, Ledger } from './support/ledger.js';
 
@@ -245,21 +246,13 @@ test('a machine with storage of its own is migrated once, whenever it crashes', 
   t.equal(await firstViolation(BEGINS_WITH_MIGRATION, firstSeed(), SEEDS), '');
 });
 
-/** These bugs act while the log is being opened, before a run could plant them in a replica. The search begins at a seed that has exposed the bug. */
-function finds(
-  name: string,
-  seed: number,
-  expected: RegExp,
-  application: Application,
-  plant: () => () => void,
-): void {
-  test(`a planted bug is found: ${name}`, async (t) => {
-    t.teardown(plant());
-    t.match(await firstViolation(application, seed, SEEDS_PER_BUG_MAX), expected);
-  });
+/** These bugs act while the log is being opened, before a run could plant them in a replica. */
+function finds(name: string, expected: RegExp, application: Application, plant: () => () => void): void {
+  const run = async (seed: number) => describeViolation((await runApplication(application, seed)).violation);
+  testPinnedBug('migrations', { name, search: { count: SEEDS_PER_BUG_MAX }, expected, run }, plant);
 }
 
-finds('a start trusts a machine that may have been migrated', 2, /^migration: .* twice/, UPGRADED, () =>
+finds('a start trusts a machine that may have been migrated', /^migration: .* twice/, UPGRADED, () =>
   wrap(
     MachineDriver.prototype,
     'isMigrationInDoubt',
@@ -268,12 +261,11 @@ finds('a start trusts a machine that may have been migrated', 2, /^migration: .*
 );
 finds(
   'a start trusts a machine that a new cluster may have migrated',
-  11,
   /^migration: .* twice/,
   BEGINS_WITH_MIGRATION,
   () => overrideProperty(MachineDriver.prototype, 'mayMigrateFirstState', () => false),
 );
-finds('a restored snapshot counts as not migrated', 10, /^migration: .* twice/, BEGINS_WITH_MIGRATION, () =>
+finds('a restored snapshot counts as not migrated', /^migration: .* twice/, BEGINS_WITH_MIGRATION, () =>
   wrap(MachineDriver.prototype, 'restore', (restore, driver) => async (snapshot, context) => {
     await restore(snapshot, context);
     driver.migratedVersion = 0;
@@ -293,23 +285,17 @@ function withSteps(
   });
 }
 
-finds('a repeated migration also runs the later ones of the program', 2, /^migration: /, UPGRADED_TWICE, () =>
+finds('a repeated migration also runs the later ones of the program', /^migration: /, UPGRADED_TWICE, () =>
   withSteps((table, from) => table.between(from, Number.POSITIVE_INFINITY)),
 );
 finds(
   'a deployment that skips a version runs only the last migration',
-  1,
   /^migration: .* a state of version 2 to migration 4/,
   UPGRADED_TWICE,
   () => withSteps((table, _from, to) => table.between(to - 1, to)),
 );
-finds(
-  "a read is told the program's version",
-  2,
-  /^migration: .* a state of version 1 to a read/,
-  UPGRADED,
-  () =>
-    overrideProperty(MachineState.prototype, 'machineVersion', function (this: MachineState) {
-      return this.driver.version;
-    }),
+finds("a read is told the program's version", /^migration: .* a state of version 1 to a read/, UPGRADED, () =>
+  overrideProperty(MachineState.prototype, 'machineVersion', function (this: MachineState) {
+    return this.driver.version;
+  }),
 );

@@ -1,11 +1,10 @@
 /**
- * Tests that the simulator finds bugs. Each planted bug replaces some product code and must be found within two
- * thousand seeds. For each bug, one line of output reports how many seeds and how much CPU time that took, and which
- * rule was violated.
+ * Tests that the simulator finds bugs. Each planted bug replaces some product code, and its pinned seed must expose it.
+ * For each bug, one line of output reports the seed and the rule that was violated.
  */
 import { PLANTED_BUGS } from '@kvd/sim';
 import t from 'tap';
-import { mustBeFound } from './support/hunt.js';
+import { testStoreBug } from './support/store-bug.js';
 
 /** Bugs that must be among the planted ones. */
 const NEEDED: readonly (readonly [string, string])[] = [
@@ -107,4 +106,4 @@ t.test('every required bug is among the planted bugs', async (t) => {
   for (const [what, name] of NEEDED) t.ok(names.has(name), what);
 });
 
-for (const bug of PLANTED_BUGS) mustBeFound(t, bug);
+for (const bug of PLANTED_BUGS) testStoreBug('store', bug);

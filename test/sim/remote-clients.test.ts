@@ -5,6 +5,7 @@ import { type Application, runApplication, wrap } from '@kvd/sim';
 import { test } from 'tap';
 import { testRuns } from '../support/random.js';
 import { scaled } from '../support/scale.js';
+import { describeViolation, testPinnedBug } from '../support/pinned-bug.js';
 import { firstSeed } from './support/first-seed.js';
 import { deposit, HoldingLedger, Ledger, StoredLedger, TransactionalLedger } from './support/ledger.js';
 
@@ -41,18 +42,9 @@ test('an unreadable sector in a segment that is then recycled costs no vote', as
 
 /** `plant` returns the function that removes the bug. */
 function finds(name: string, rule: string, plant: () => () => void): void {
-  test(`a planted bug is found: ${name}`, async (t) => {
-    const remove = plant();
-    try {
-      for (let seed = 1; seed <= SEEDS_PER_BUG_MAX; seed++) {
-        const { violation } = await runApplication(IN_MEMORY, seed);
-        if (violation?.rule === rule) return void t.pass(`seed ${seed}: ${violation.message}`);
-      }
-      t.fail('no seed exposes it');
-    } finally {
-      remove();
-    }
-  });
+  const run = async (seed: number) => describeViolation((await runApplication(IN_MEMORY, seed)).violation);
+  const expected = new RegExp(`^${rule}: `);
+  testPinnedBug('remote-clients', { name, search: { count: SEEDS_PER_BUG_MAX }, expected, run }, plant);
 }
 
 finds('a retry after a failover finds no result, because its first attempt has been answered', 'result', () =>

@@ -8,6 +8,7 @@ import { errorMessage, NO_ORIGIN } from '@kvd/store-protocol';
 import t from 'tap';
 import { WaitOrder } from '../../../packages/sdk/client/src/jobs/replay/wait-order.js';
 import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
+import { testPinnedBug } from '../../support/pinned-bug.js';
 import { pick, seededRandom, testRuns, testSeed } from '../../support/random.js';
 import { JOB_OPTIONS } from './support/environment.js';
 import { MemoryCluster } from './support/memory-cluster.js';
@@ -184,8 +185,13 @@ t.test(`${seeds} generated handlers observe the same after an outage, from seed 
   else t.fail(`KVD_TEST_SEED=${failure.seed} KVD_TEST_RUNS=1 reproduces this`, { details: failure.details });
 });
 
-t.test('finds the planted bug: late waits are not moved', async (t) => {
-  t.teardown(wrap(WaitOrder.prototype, 'reorderingBefore', () => () => undefined));
-  const failure = await firstFailure(1, 15);
-  t.ok(failure, `seed ${failure?.seed}`);
-});
+testPinnedBug(
+  'catch-up',
+  {
+    name: 'late waits are not moved',
+    search: { count: 15 },
+    expected: /^the handler observes something else$/,
+    run: async (seed) => (await firstFailure(seed, 1)) && 'the handler observes something else',
+  },
+  () => wrap(WaitOrder.prototype, 'reorderingBefore', () => () => undefined),
+);

@@ -7,6 +7,7 @@ import { CallIds } from '../../../packages/sdk/client/src/jobs/replay/call-ids.j
 import { Turns } from '../../../packages/sdk/client/src/jobs/replay/turns.js';
 import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 import { runInterleavingTrial, type Violation } from './support/interleaving-trial.js';
+import { testPinnedBug } from '../../support/pinned-bug.js';
 import { testRuns, testSeed } from '../../support/random.js';
 
 const HUNT_SEEDS_MAX = 300;
@@ -15,11 +16,10 @@ process.removeAllListeners('warning');
 async function firstViolation(
   firstSeed: number,
   seeds: number,
-  ignoredRule?: Violation['rule'],
 ): Promise<(Violation & { seed: number }) | undefined> {
   for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {
     const violation = await runInterleavingTrial(seed);
-    if (violation !== undefined && violation.rule !== ignoredRule) return { ...violation, seed };
+    if (violation !== undefined) return { ...violation, seed };
   }
   return undefined;
 }
@@ -39,8 +39,13 @@ const BUGS: Record<string, () => () => void> = {
 };
 
 for (const [name, plant] of Object.entries(BUGS))
-  t.test(`finds the planted bug: ${name}`, async (t) => {
-    t.teardown(plant());
-    const violation = await firstViolation(1, HUNT_SEEDS_MAX, 'ends');
-    t.ok(violation, JSON.stringify(violation));
-  });
+  testPinnedBug(
+    'interleavings',
+    {
+      name,
+      search: { count: HUNT_SEEDS_MAX },
+      expected: /^(?!ends$)/,
+      run: async (seed) => (await runInterleavingTrial(seed))?.rule,
+    },
+    plant,
+  );

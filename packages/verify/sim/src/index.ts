@@ -22,7 +22,7 @@ export { runApplication } from './application/run-application.js';
 export { withCore, withRules } from './bugs/broken-cores.js';
 export type { Bug } from './bugs/bug.js';
 export { overrideProperty, wrap } from './bugs/patch.js';
-export { findExposingSeed, PLANTED_BUGS } from './bugs/index.js';
+export { PLANTED_BUGS, requireCalls, runWithBug } from './bugs/index.js';
 export { REGRESSION_BUGS } from './bugs/regression-bugs.js';
 export { isAcceptedBy, type QuorumSizes, quorumsOf } from './checkers/configurations.js';
 export { runSeeds } from './command/seed-runner.js';

@@ -15,6 +15,8 @@ export interface OverrideContext {
 }
 
 export interface ReplicaOverrides {
+  /** Runs without the WAL and the comparison of states, so that the pinned seed of a rare bug does not depend on their timing. */
+  readonly skipsBackgroundWork?: boolean;
   /** Creates the Paxos core of every replica. */
   readonly core?: NonNullable<ReplicaPorts['createCore']>;
   /** Patches methods of the log. */

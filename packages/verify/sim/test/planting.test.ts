@@ -3,7 +3,7 @@ import { KvState } from '@kvd/state';
 import { WalReplay } from '@kvd/storage';
 import { test } from 'tap';
 import { type Bug, inClass } from '../src/bugs/bug.js';
-import { findExposingSeed } from '../src/bugs/index.js';
+import { requireCalls, runWithBug } from '../src/bugs/index.js';
 import { overrideProperty, wrap } from '../src/bugs/patch.js';
 import type { ReplicaOverrides } from '../src/overrides.js';
 
@@ -40,20 +40,21 @@ test('a patch that does not take effect throws', async (t) => {
 test('a bug that finds no target in a run does not count as found', async (t) => {
   const target: { method?: () => void } = {};
   const bug = bugWith({ replica: () => void wrap(target, 'method', (method) => method) });
-  await t.rejects(findExposingSeed(bug, 1), plantError(/no such method/));
+  await t.rejects(runWithBug(bug, 1), plantError(/no such method/));
 });
 
 test('a run that never installs the replacement fails', async (t) => {
   const bug = bugWith({ ...inClass(KvState, 'apply', (apply) => apply), state: () => undefined });
-  await t.rejects(findExposingSeed(bug, 1), plantError(/apply was never installed/));
+  await t.rejects(runWithBug(bug, 1), plantError(/apply was never installed/));
 });
 
 test('a search in which the replacement is never called fails', async (t) => {
   class Unused {
     method(): void {}
   }
+  const bug = bugWith(inClass(Unused, 'method', (method) => method));
   await t.rejects(
-    findExposingSeed(bugWith(inClass(Unused, 'method', (method) => method)), 1),
+    requireCalls(bug, () => runWithBug(bug, 1)),
     plantError(/never called/),
   );
 });
@@ -65,6 +66,8 @@ test('an exception during one start is a violation, although it is reported as a
     hasThrown = true;
     throw new TypeError('a mistake in the code');
   });
-  const { violation } = await findExposingSeed(bugWith(throwOnce), 10);
+  let violation = null;
+  for (let seed = 1; seed <= 10 && violation === null; seed++)
+    violation = await runWithBug(bugWith(throwOnce), seed);
   t.match(violation?.message, /refused to start: .*a mistake in the code/);
 });

@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { MemoryDisk, type OpenedDirectory, openDirectory, openMemoryDirectory } from '@kvd/data-directory';
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { test } from 'tap';
+import { testPinnedBug } from '../../../../../test/support/pinned-bug.js';
 import { seededRandom, testSeeds } from '../../../../../test/support/random.js';
 import { call, entry, persist } from '../../../../store/state/test/helpers.js';
 import { numberKey } from '../../src/bytes/bytes.js';
@@ -111,14 +112,20 @@ const PLANTED_BUGS = [
 ] as const;
 
 for (const [title, { prototype }, method, violation, replacement] of PLANTED_BUGS)
-  test(`planted bug: ${title}`, async (t) => {
-    const original: unknown = Reflect.get(prototype, method);
-    Reflect.set(prototype, method, replacement);
-    t.teardown(() => void Reflect.set(prototype, method, original));
-    let found = null;
-    for (let seed = 1; seed <= 12 && found !== violation; seed += 1) found = await findViolation(seed);
-    t.equal(found, violation);
-  });
+  testPinnedBug(
+    'wal-recycling',
+    {
+      name: title,
+      search: { count: 12 },
+      expected: new RegExp(`^${violation}$`),
+      run: async (seed) => (await findViolation(seed)) ?? undefined,
+    },
+    () => {
+      const original: unknown = Reflect.get(prototype, method);
+      Reflect.set(prototype, method, replacement);
+      return () => void Reflect.set(prototype, method, original);
+    },
+  );
 
 /** Writes the next slot, and keeps only the last few. */
 function appender(opened: OpenedDirectory, valueOf: (slot: number) => string) {

@@ -6,7 +6,7 @@
 import type { ReplicaOverrides } from '../overrides.js';
 import { PlantError, wrap, type Wrapper } from './patch.js';
 
-/** A planted bug: its name, a description, the runs that expose it, and the faulty components. */
+/** A planted bug: its name, a description, the runs that expose it, and the faulty components. Its seed is pinned (pins.ts). */
 export interface Bug extends ReplicaOverrides {
   readonly name: string;
   readonly title: string;
@@ -14,8 +14,6 @@ export interface Bug extends ReplicaOverrides {
   readonly replicas?: number;
   /** The scenario that exposes the bug. If absent, any seed may expose it. */
   readonly scenario?: string;
-  /** For a rare bug, the seed that last exposed it. It is tried first, and must be updated when runs change. */
-  readonly seed?: number;
 }
 
 /**

@@ -2,7 +2,7 @@
  * Planted bugs in the Paxos core: the handling of promises, votes, ballots and chosen values.
  *
  * Each is a deliberate defect that the simulator must detect. `title` describes the defect. `replicas` (the cluster
- * size), `scenario` and `seed` select a run that exposes it (bug.ts). `withRules()` replaces one of the core's decision
+ * size) and `scenario` select the runs that expose it (bug.ts). `withRules()` replaces one of the core's decision
  * functions with a wrong one.
  */
 import { compareBallots, majorityOf, RULES, votersOf } from '@kvd/paxos';
@@ -39,20 +39,20 @@ export const CORE_BUGS: readonly Bug[] = [
     title: 'phase 1 adopts the value with the lowest reported ballot',
     replicas: 3,
     scenario: 'two-leaders',
-    seed: 7,
+    skipsBackgroundWork: true,
     ...withRules({ outweighs: (a, b) => compareBallots(a.ballot, b.ballot) < 0 }),
   },
   {
     name: 'no-noop',
     title: 'a gap below a reported slot is skipped, not filled with a no-op',
     scenario: 'quorums-change',
-    seed: 22,
+    skipsBackgroundWork: true,
     ...withCore(GapLeavingCore),
   },
   {
     name: 'foreign-chosen-through',
     title: "a follower trusts chosenThrough for entries from a ballot other than the leader's",
-    seed: 15,
+    skipsBackgroundWork: true,
     // The leader's `chosenThrough` is its commit index. It vouches only for entries accepted at the leader's ballot.
     ...withRules({ isWhatWasChosen: () => true }),
   },
@@ -60,7 +60,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'reused-ballot',
     title: 'a proposer reuses its last ballot, even after a crash',
     scenario: 'witness-and-snapshots',
-    seed: 4,
+    skipsBackgroundWork: true,
     ...withRules({
       nextBallot: (highest, self) =>
         highest.incarnation === self.incarnation ? highest : RULES.nextBallot(highest, self),
@@ -69,19 +69,19 @@ export const CORE_BUGS: readonly Bug[] = [
   {
     name: 'wiped-vote',
     title: 'votes are counted by replica id, not incarnation, so a replica that lost its disk still votes',
-    seed: 5,
+    skipsBackgroundWork: true,
     ...withCore(IncarnationBlindCore),
   },
   {
     name: 'double-vote',
     title: 'a vote that arrives twice counts twice',
-    seed: 14,
+    skipsBackgroundWork: true,
     ...withCore(DoubleCountingCore),
   },
   {
     name: 'read-without-round',
     title: 'a leader serves reads without a read round',
-    seed: 15,
+    skipsBackgroundWork: true,
     // A read round is Raft's ReadIndex.
     ...withCore(UnconfirmedReadCore),
   },
@@ -94,13 +94,13 @@ export const CORE_BUGS: readonly Bug[] = [
   {
     name: 'accept-below-promise',
     title: 'an acceptor accepts a ballot lower than its promise',
-    seed: 7,
+    skipsBackgroundWork: true,
     ...withRules({ mayAccept: () => true }),
   },
   {
     name: 'promise-hides-entries',
     title: 'a promise omits the last accepted entry',
-    seed: 34,
+    skipsBackgroundWork: true,
     ...withCore(EntryOmittingCore),
   },
   {
@@ -115,7 +115,7 @@ export const CORE_BUGS: readonly Bug[] = [
   {
     name: 'missed-wake-up',
     title: 'the main loop does not resume the service after it has applied a slot',
-    seed: 1,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: { loop },
@@ -132,7 +132,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'first-page-is-all',
     title: 'a promise counts when its first page has arrived',
     scenario: 'two-leaders',
-    seed: 64,
+    skipsBackgroundWork: true,
     ...withMappedInput((input) =>
       input.type === 'message' && input.message.type === 'promise'
         ? { ...input, message: { ...input.message, throughSlot: null } }

@@ -2,8 +2,8 @@
  * Planted bugs in the data model: leases, watches, compaction, snapshots, transactions and exactly-once writes.
  *
  * Each is a deliberate defect that the simulator must detect. `title` describes the defect. `replicas` (the cluster
- * size), `scenario` and `seed` select a run that exposes it (bug.ts). `inClass()` and `wrap()` replace a method: their
- * last argument has the form `(original, instance) => replacement`.
+ * size) and `scenario` select the runs that expose it (bug.ts). `inClass()` and `wrap()` replace a method: their last
+ * argument has the form `(original, instance) => replacement`.
  *
  * System keys are the keys below `kvd/`. They hold queues and journals (append-only lists), and their history can be
  * compacted further than that of other keys.
@@ -49,7 +49,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'overtaken-batch-counts',
     title: 'the batch of a superseded leader takes effect if it is chosen later',
     scenario: 'two-leaders',
-    seed: 7,
+    skipsBackgroundWork: true,
     ...inClass(SlotApplier, 'isSuperseded', () => () => false),
   },
   {
@@ -82,7 +82,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'watch-changeover',
     title: 'a watcher misses events when it switches from the history to live events',
     scenario,
-    seed: 35,
+    skipsBackgroundWork: true,
     state: (state) =>
       wrap(
         state,
@@ -117,7 +117,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'all-go-with-programs',
     title: 'compacting the system keyspace compacts all keys',
     scenario,
-    seed: 17,
+    skipsBackgroundWork: true,
     ...compactingThrough(({ diskHead }) =>
       Math.max(diskHead.compactRevision, diskHead.systemCompactRevision),
     ),
@@ -174,7 +174,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'snapshot-without-numbers',
     title: 'a snapshot omits the last sequence numbers of journals and queues',
     scenario,
-    seed: 42,
+    skipsBackgroundWork: true,
     state: (state) => afterInstall(state, () => state.model.journals.journals.clear()),
   },
   {
@@ -193,7 +193,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'outcome-without-fence',
     title: 'an operation that is reported as never applied is not fenced',
     scenario,
-    seed: 35,
+    skipsBackgroundWork: true,
     ...inClass(ExactlyOnce, 'outcome', (outcome, exactlyOnce) => (session, sequence, ...rest) => {
       const result = outcome(session, sequence, ...rest);
       if (result.type === 'outcome' && result.outcome.status === 'never')
@@ -205,7 +205,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'partial-txn',
     title: 'a failed transaction applies the operations before the failing one',
     scenario,
-    seed: 25,
+    skipsBackgroundWork: true,
     ...inClass(KvCommands, 'txn', (txn) => (command, ...rest) => {
       const result = txn(command, ...rest);
       if (result.type === 'error')
@@ -232,7 +232,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'range-compared-in-part',
     title: 'a range compare checks only the first key',
     scenario,
-    seed: 13,
+    skipsBackgroundWork: true,
     ...inClass(KvCommands, 'liveKeysResolver', (live) => (...args) => {
       const liveIn = live(...args);
       return (range) => {
@@ -247,7 +247,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'lease-taken-over',
     title: 'a lease is granted with a client-chosen id that is already in use',
     scenario,
-    seed: 9,
+    skipsBackgroundWork: true,
     ...inClass(LeaseCommands, 'grant', (grantLease, { model }) => (command, ...rest) => {
       const { leases } = model;
       if (command.id !== undefined) leases.leases.delete(leaseNumber(command.id));
@@ -258,7 +258,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'number-given-twice',
     title: 'a journal restarts its sequence numbers when its entries are deleted',
     scenario,
-    seed: 16,
+    skipsBackgroundWork: true,
     ...inClass(RevisionCommitter, 'commit', (commit, { model }) => (changes, note) => {
       const { journals } = model.journals;
       for (const change of changes) {

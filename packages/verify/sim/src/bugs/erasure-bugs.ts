@@ -14,7 +14,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
     name: 'erased-value-in-snapshot',
     title: 'a snapshot is read from a view of the disk that was opened before an erasure was vacuumed',
     scenario: 'erase-under-crashes',
-    seed: 3,
+    skipsBackgroundWork: true,
     state: (state) => {
       let staleView: StateSnapshot | null = null;
       wrap(state, 'persistSnapshot', (persistSnapshot) => (done) => {
@@ -35,7 +35,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
     title: 'a purge truncates slots that a data voter lacks, although the cluster has a witness',
     replicas: 3,
     scenario: 'erase-with-witness',
-    seed: 4,
+    skipsBackgroundWork: true,
     replica: ({
       ports,
       log: {
@@ -62,7 +62,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
     name: 'expired-key-comes-back',
     title: "a linearizable read hides a key by the leader's clock, although its renewal is in flight",
     scenario: 'keys-renewed',
-    seed: 2,
+    skipsBackgroundWork: true,
     replica: ({ store }) => {
       if (store === null) return;
       wrap(store.server.expiryBarrier, 'timeOf', (timeOf) => (pending) => {
@@ -91,7 +91,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
     name: 'expired-key-returned',
     title: 'a get goes by the time in the log, which stands still during an outage',
     scenario: 'keys-expire',
-    seed: 2,
+    skipsBackgroundWork: true,
     // Without its second argument, the replica's time, `get()` hides only what has expired by the state's own clock.
     state: (state) => {
       wrap(state, 'get', (get) => (key) => get(key));

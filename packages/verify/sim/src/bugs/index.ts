@@ -1,6 +1,5 @@
 /**
- * The list of all planted bugs (mutation testing for the invariant checkers), and the search for a seed that exposes
- * one.
+ * The list of all planted bugs (mutation testing for the invariant checkers), and a run with one of them.
  */
 import type { Violation } from '../checkers/violation.js';
 import { planOf } from '../scenarios/index.js';
@@ -34,33 +33,16 @@ export const PLANTED_BUGS: readonly Bug[] = [
   ...ERASURE_BUGS,
 ];
 
-export interface SeedSearchResult {
-  /** The seed that exposed the bug, or null if none did. */
-  readonly seed: number | null;
-  readonly seeds: number;
-  readonly violation: Violation | null;
+export async function runWithBug(bug: Bug, seed: number): Promise<Violation | null> {
+  const plan = planOf(seed, bug.replicas ?? null, bug.scenario ?? null);
+  return (await simulate(plan, { overrides: bug })).violation;
 }
 
-/**
- * Runs seeds with the bug planted until one fails: first the seed recorded with the bug, then 1, 2, 3, …
- * @throws PlantError if the bug could not be planted, or no run called a method that it replaced
- */
-export async function findExposingSeed(bug: Bug, seedsMax: number): Promise<SeedSearchResult> {
+/** @throws PlantError if the runs have replaced methods, and called none of them */
+export async function requireCalls<T>({ name }: Bug, runs: () => Promise<T>): Promise<T> {
   const before = { ...patchCounts };
-  const result = await runUntilViolation(bug, seedsMax);
+  const result = await runs();
   if (patchCounts.installed > before.installed && patchCounts.called === before.called)
-    throw new PlantError(`the methods that the bug ${bug.name} replaces were never called`);
+    throw new PlantError(`the methods that the bug ${name} replaces were never called`);
   return result;
-}
-
-async function runUntilViolation(bug: Bug, seedsMax: number): Promise<SeedSearchResult> {
-  const first = bug.seed === undefined ? [] : [bug.seed];
-  const others = Array.from({ length: seedsMax - first.length }, (_, i) => i + 1);
-  for (const [index, seed] of [...first, ...others].entries()) {
-    const { violation } = await simulate(planOf(seed, bug.replicas ?? null, bug.scenario ?? null), {
-      overrides: bug,
-    });
-    if (violation !== null) return { seed, seeds: index + 1, violation };
-  }
-  return { seed: null, seeds: seedsMax, violation: null };
 }

@@ -2,9 +2,9 @@
  * Planted bugs in job queues. Queues are stored as keys below `kvd/queue/`. After each write, `JobDispatcher` in the
  * state machine assigns waiting jobs to workers, and adds the resulting key changes (the `draft`) to the same revision.
  *
- * Each bug is a deliberate defect that the simulator must detect. `title` describes the defect, and `scenario` and
- * `seed` select a run that exposes it (bug.ts). `inClass()` replaces a method: its last argument has the form
- * `(original, instance) => replacement`.
+ * Each bug is a deliberate defect that the simulator must detect. `title` describes the defect, and `scenario` selects
+ * the runs that expose it (bug.ts). `inClass()` replaces a method: its last argument has the form `(original, instance)
+ * => replacement`.
  */
 import { JobDispatcher, LostAttempts } from '@kvd/state';
 import { type Bug, inClass } from './bug.js';
@@ -17,7 +17,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'job-given-twice',
     title: 'the job of a busy worker is also dispatched to an idle worker',
     scenario,
-    seed: 5,
+    skipsBackgroundWork: true,
     ...inClass(JobDispatcher, 'dispatchWaitingJobs', (dispatch, dispatcher) => (draft, queue, ...rest) => {
       const [job] = [...queue.workers.values()].flatMap(({ jobs }) => [...jobs.values()]);
       if (job !== undefined && queue.workers.leastLoaded !== undefined) {
@@ -31,14 +31,14 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'job-forgotten',
     title: 'the jobs of a dead worker are never requeued',
     scenario,
-    seed: 9,
+    skipsBackgroundWork: true,
     ...inClass(LostAttempts, 'requeueJobsOfLostWorkers', () => () => undefined),
   },
   {
     name: 'priority-turned-round',
     title: 'the last waiting job is dispatched first',
     scenario,
-    seed: 5,
+    skipsBackgroundWork: true,
     ...inClass(JobDispatcher, 'dispatchWaitingJobs', (dispatch) => (draft, queue, ...rest) => {
       const waiting = queue.ready.inOrder;
       const restore = overrideProperty(waiting, 'first', () => [...waiting].at(-1));
@@ -50,7 +50,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'limit-exceeded',
     title: 'the rate limit of a queue is reset with every revision',
     scenario,
-    seed: 5,
+    skipsBackgroundWork: true,
     ...inClass(JobDispatcher, 'dispatchWaitingJobs', (dispatch) => (draft, queue, ...rest) => {
       queue.recentStarts = [];
       dispatch(draft, queue, ...rest);
@@ -60,7 +60,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'schedule-missed',
     title: 'a schedule advances without adding its job',
     scenario,
-    seed: 3,
+    skipsBackgroundWork: true,
     ...inClass(JobDispatcher, 'completeRevision', (complete) => (changes, ...rest) => {
       // When a schedule fires, the first change updates the schedule's key, and the others add the job.
       const isScheduleFiring = changes[0]?.key.includes('/schedule/') === true;
@@ -71,7 +71,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'unstarted-attempt-counted',
     title: 'a job that its worker never started loses an attempt when the worker dies',
     scenario,
-    seed: 8,
+    skipsBackgroundWork: true,
     ...inClass(
       LostAttempts,
       'requeue',
@@ -84,7 +84,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'neighbour-blamed',
     title: 'every job of a dead worker is treated as if it had run alone',
     scenario,
-    seed: 18,
+    skipsBackgroundWork: true,
     ...inClass(
       LostAttempts,
       'recordCrash',
@@ -96,7 +96,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'job-inherits-keys',
     title: 'a job that replaces another one in the same transaction inherits its attempts and steps',
     scenario,
-    seed: 31,
+    skipsBackgroundWork: true,
     ...inClass(
       JobDispatcher,
       'completeRevision',

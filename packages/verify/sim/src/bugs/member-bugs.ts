@@ -3,13 +3,13 @@
  * discard.
  *
  * Each is a deliberate defect that the simulator must detect (mutation testing). `title` describes the defect.
- * `replicas` (the cluster size), `scenario` and `seed` select a run that exposes it (bug.ts). The rest of an entry
- * plants the defect in every replica:
- * - `replica` and `state` are hooks that patch the replica and its state machine (the "state").
- * - `withRules()` replaces decision functions of the Paxos core. For example, `countedBy` returns the configuration by
- *   which the votes for a slot are counted. `withCore()` replaces the whole core.
- * - `withConfigurations()` patches the core's list of configurations. `history.at(slot)` is the one in force in that slot.
- * - `wrap(object, name, (original) => replacement)` replaces a method, and `overrideProperty()` replaces a property.
+ * `replicas` (the cluster size) and `scenario` select the runs that expose it (bug.ts). The rest of an entry plants the
+ * defect in every replica: - `replica` and `state` are hooks that patch the replica and its state machine (the
+ * "state"). - `withRules()` replaces decision functions of the Paxos core. For example, `countedBy` returns the
+ * configuration by   which the votes for a slot are counted. `withCore()` replaces the whole core. -
+ * `withConfigurations()` patches the core's list of configurations. `history.at(slot)` is the one in force in that
+ * slot. - `wrap(object, name, (original) => replacement)` replaces a method, and `overrideProperty()` replaces a
+ * property.
  *
  * A new configuration (set of members) takes effect `alpha` slots after the slot in which it is chosen. A witness votes
  * but stores no key-value data, and a data voter does both. An incarnation is the identity of a data directory: a
@@ -176,7 +176,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a lagging witness skips to where a snapshot truncated the log of a peer',
     replicas: 7,
     scenario: 'witness-far-behind',
-    seed: 113,
+    skipsBackgroundWork: true,
     replica: ignoreSnapshotInstalls,
   },
   {
@@ -184,7 +184,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a state is flushed for a snapshot, ahead of its log, and a witness skips to its end',
     replicas: 3,
     scenario: 'witness-and-snapshots',
-    seed: 55,
+    skipsBackgroundWork: true,
     state: (state) => {
       // Correct code sends only what is already on disk. Flushing first can put the snapshot ahead of the sender's log.
       state.openSnapshot = (done) => state.openFlushed('all', done);
@@ -198,7 +198,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a leader proposes in the slots of a new configuration without promises from its prepare quorum',
     replicas: 3,
     scenario: 'quorums-change',
-    seed: 20,
+    skipsBackgroundWork: true,
     ...withRules({ holdsPromises: () => true }),
   },
   {
@@ -206,7 +206,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     name: 'stranger-probes',
     title: 'a replica that is not a voter sends probes',
     scenario: 'leader-wiped',
-    seed: 3,
+    skipsBackgroundWork: true,
     ...withRules({ mayLead: () => true }),
   },
   {
@@ -214,7 +214,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a snapshot has only the latest configuration, and not those of the last alpha slots',
     replicas: 3,
     scenario: 'members-come-and-go',
-    seed: 2,
+    skipsBackgroundWork: true,
     state: (state) =>
       wrap(
         state,

@@ -3,8 +3,8 @@
  * prove that the simulator still detects the bug.
  *
  * `title` describes the defect, and names the seed that first found it. The simulator has changed since, so that seed
- * no longer reproduces it. `replicas` (the cluster size), `scenario` and `seed` select a run that exposes it today
- * (bug.ts). `wrap()` replaces a method: its last argument has the form `(original) => replacement`.
+ * no longer reproduces it. `replicas` (the cluster size) and `scenario` select the runs that expose it (bug.ts).
+ * `wrap()` replaces a method: its last argument has the form `(original) => replacement`.
  *
  * The "state" is a replica's key-value data. After a disk error it is untrusted until it has been reloaded from disk or
  * replaced by a peer's snapshot.
@@ -18,7 +18,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'the ids of forwarded requests restart at 1 with every process (seed 1133)',
     replicas: 3,
     scenario: 'quick-restarts',
-    seed: 25,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: {
@@ -34,7 +34,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a stopping replica reports forwarded requests as not applied (seed 100683)',
     replicas: 3,
     scenario: 'rolling-restart',
-    seed: 160,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: { requests },
@@ -51,7 +51,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a state with a damaged record is repeatedly reloaded and trusted (seed 10218)',
     replicas: 3,
     scenario: 'damaged-record',
-    seed: 30,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: {
@@ -71,7 +71,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a peer gets no response for a slot whose record is damaged (seed 20462)',
     replicas: 5,
     scenario: 'damaged-source',
-    seed: 13,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: { catchUp },
@@ -85,7 +85,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a replica with an untrusted state ignores snapshot requests (seed 20028)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
-    seed: 78,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: { stateManager },
@@ -100,7 +100,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a replica that cannot read its state for a snapshot continues as if it were healthy (seed 44)',
     replicas: 5,
     scenario: 'damaged-source',
-    seed: 116,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: { stateManager },
@@ -143,7 +143,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a failed state installs a snapshot older than the start of its log (seed 514023)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
-    seed: 34,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: { stateManager },
@@ -158,7 +158,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'abandoned snapshot transfers still count against the limit of the sender (seed 574995)',
     replicas: 4,
     scenario: 'snapshots-given-up',
-    seed: 11,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: {
@@ -175,7 +175,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     name: 'kept-clock',
     title: 'a reelected leader resumes from its own unreplicated cluster time (leaders-take-turns, seed 1)',
     scenario: 'leaders-take-turns',
-    seed: 7,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: { clock },
@@ -192,7 +192,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a forwarded request is executed twice when the network duplicates it (seed 1512580446)',
     replicas: 3,
     scenario: 'bad-network',
-    seed: 17,
+    skipsBackgroundWork: true,
     replica: ({
       log: {
         internals: {

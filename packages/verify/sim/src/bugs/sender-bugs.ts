@@ -12,7 +12,7 @@ export const SENDER_BUGS: readonly Bug[] = [
     name: 'lost-is-not-done',
     title: 'a client assumes that an attempt on a broken connection had no effect',
     replicas: 3,
-    seed: 30,
+    skipsBackgroundWork: true,
     ...inClass(Sender, 'onLinkLost', (onLinkLost) => (link, nowMs) => {
       const lost = [...link.outstanding.values()];
       onLinkLost(link, nowMs);

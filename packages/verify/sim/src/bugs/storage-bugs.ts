@@ -2,9 +2,9 @@
  * Planted bugs in the Paxos log, the state machine (the "state") and the code that drives them: what is durable, what
  * is applied, and what is acknowledged.
  *
- * Each is a deliberate defect that the simulator must detect. `title` describes the defect, and `scenario` and `seed`
- * select a run that exposes it (bug.ts). The hooks `log`, `state` and `replica` patch that part of every replica.
- * `inClass()` and `wrap()` replace a method: their last argument has the form `(original, instance) => replacement`.
+ * Each is a deliberate defect that the simulator must detect. `title` describes the defect, and `scenario` selects the
+ * runs that expose it (bug.ts). The hooks `log`, `state` and `replica` patch that part of every replica. `inClass()`
+ * and `wrap()` replace a method: their last argument has the form `(original, instance) => replacement`.
  */
 import { type RecoveredLog, ZERO_BALLOT } from '@kvd/paxos';
 import { SessionTable, StateStore } from '@kvd/state';
@@ -41,7 +41,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'forgotten-promise',
     title: 'a restart forgets what was promised',
     scenario: 'quick-restarts',
-    seed: 4,
+    skipsBackgroundWork: true,
     log: (log) => {
       const writable: { recovered: RecoveredLog } = log;
       writable.recovered = { ...log.recovered, promised: ZERO_BALLOT };
@@ -96,7 +96,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'flush-without-mark',
     title: 'the state is flushed without the number of its last slot',
     scenario: 'torn-tail',
-    seed: 8,
+    skipsBackgroundWork: true,
     state: (state) =>
       // The head is the metadata record that a flush writes with the data. Here it keeps the last flush's slot.
       wrap(state, 'writeHead', (writeHead) => (head, ops, done) => {
@@ -113,7 +113,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'values-after-records',
     title: 'out-of-line values are written with the records that refer to them instead of before them',
     scenario: 'crash-under-load',
-    seed: 55,
+    skipsBackgroundWork: true,
     ...inClass(StateStore, 'writeValues', (writeValues) => (added, sweeps, done) => {
       done(null);
       writeValues(added, sweeps, () => {});

@@ -11,7 +11,7 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     name: 'two-jobs-of-a-group',
     title: 'a group has one slot more than the limit allows',
     scenario,
-    seed: 1,
+    skipsBackgroundWork: true,
     ...inClass(JobDispatcher, 'admitBlockedJobs', (admit) => (draft, queue, wallMs) => {
       const { total, perGroup } = queue.concurrency;
       const restore = overrideProperty(queue, 'concurrency', () => ({ total, perGroup: perGroup + 1 }));
@@ -23,7 +23,7 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     name: 'order-lost-on-retry',
     title: 'the next job of a group is admitted while the previous one waits for its retry',
     scenario,
-    seed: 2,
+    skipsBackgroundWork: true,
     ...inClass(JobDispatcher, 'admitBlockedJobs', (admit, dispatcher) => (draft, queue, wallMs) => {
       admit(draft, queue, wallMs);
       const { pending, groups, extras } = queue;
@@ -45,7 +45,7 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     name: 'signal-lost',
     title: 'a wait that receives a signal also deletes the next signal of that name',
     scenario,
-    seed: 1,
+    skipsBackgroundWork: true,
     ...inClass(WaitResolver, 'takeSignal', (take) => (draft, queue, wait) => {
       const ending = take(draft, queue, wait);
       const next = queue.waits.signalFor(wait);
@@ -58,14 +58,14 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     name: 'signals-ordered-by-clock',
     title: "a signal gets the leader's time, even if an earlier one has a later time",
     scenario: 'failover-to-slower-clock',
-    seed: 2,
+    skipsBackgroundWork: true,
     ...inClass(JobClocks, 'read', () => (_id, wallMs) => wallMs),
   },
   {
     name: 'withdrawn-signal-lost',
     title: 'a wait that is withdrawn does not give back the signal that it has received',
     scenario,
-    seed: 1,
+    skipsBackgroundWork: true,
     ...inClass(
       WaitOperations,
       'withdraw',
@@ -76,7 +76,7 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     name: 'child-added-twice',
     title: 'a replayed call adds its child again if the first one has not ended',
     scenario,
-    seed: 1,
+    skipsBackgroundWork: true,
     ...inClass(WaitOperations, 'refusalOfWait', (refusalOf) => (target, wait) => {
       const waits = target.queue?.waits;
       if (!waits?.getPending({ id: target.id, name: wait.name })?.child) return refusalOf(target, wait);
@@ -90,7 +90,7 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     name: 'wake-up-lost',
     title: 'a job is suspended although its wait has ended since it was dispatched',
     scenario,
-    seed: 1,
+    skipsBackgroundWork: true,
     ...inClass(JobEvents, 'maySuspend', () => () => true),
   },
 ];

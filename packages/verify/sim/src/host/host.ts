@@ -81,8 +81,8 @@ export class Host extends LogHost<MachineContext> {
       purger: this.createPurger(opened),
     });
     this.replica = replica;
-    // As in prepareLog(): the seed that a bug names must not depend on the heartbeats of comparisons.
-    if ('seed' in world.overrides || world.plan.skipsComparisons === true) disableComparisons(replica.log);
+    if (world.overrides.skipsBackgroundWork === true || world.plan.skipsComparisons === true)
+      disableComparisons(replica.log);
     world.overrides.replica?.(replica, context);
     replica.start();
     const agreedClock = this.createAgreedClock();

@@ -405,9 +405,7 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     const options = this.createLogOptions(opened);
     this.dialer.set(options.initialMembers ?? options.seedPeers ?? []);
     observeLog(opened.log, opened.identity, this.storageProcess(), world);
-    // A planted bug that few runs expose names a `seed` known to expose it. Such a bug runs with the write-ahead log
-    // (WAL) disabled, so that the seed does not depend on the timing of WAL checkpoints.
-    if ('seed' in overrides) writeWithoutWal(opened.log);
+    if (overrides.skipsBackgroundWork === true) writeWithoutWal(opened.log);
     overrides.log?.(opened.log, this.overrideContext());
     return { options, ports: this.createLogPorts(opened, this.createStorageGuard(opened)) };
   }

@@ -1,5 +1,6 @@
 /** Runs of the real code that the specification must allow, and planted bugs that it must reject. */
 import { PLANTED_BUGS } from '../bugs/index.js';
+import { Pins } from '../bugs/pins.js';
 import type { ReplicaOverrides } from '../overrides.js';
 import type { Plan } from '../plan/plan.js';
 import { planOf } from '../scenarios/index.js';
@@ -15,34 +16,33 @@ const SCENARIO_RUNS: readonly (readonly [scenario: string, seed: number, actions
   ['flipped-bits', 1, ['LoseState', 'InstallSnapshot']],
 ];
 
-/** Each bug, a seed in which it has an effect, and the action and the rule at which TLC must stop. */
-export const REJECTED_BUGS: readonly (readonly [bug: string, seed: number, action: string, rule: string])[] =
-  [
-    ['small-quorum-odd', 1, 'LearnFromVotes', 'S5-quorum'],
-    ['small-quorum-even', 1, 'LearnFromVotes', 'S5-quorum'],
-    ['lowest-ballot', 7, 'ProposeFilling', 'S3-highest'],
-    ['foreign-chosen-through', 15, 'LearnFromLeader', 'S4-same-ballot'],
-    ['reused-ballot', 4, 'Campaign', 'S2-new-ballot'],
-    ['wiped-vote', 5, 'LearnFromVotes', 'S5-quorum'],
-    ['double-vote', 14, 'LearnFromVotes', 'S5-quorum'],
-    ['read-without-round', 15, 'ServeRead', 'S7-round'],
-    ['read-before-own-slot', 40, 'ServeRead', 'S7-promises'],
-    ['accept-below-promise', 7, 'OnAccept', 'S2-accept'],
-    ['promise-hides-entries', 34, 'SentPromise', 'S3'],
-    ['first-page-is-all', 64, 'ProposeNew', 'S3-free'],
-    ['answer-before-sync', 1, 'SentPrepare', 'S1-prepare'],
-    ['forgotten-promise', 7, 'Recovered', 'S1'],
-    ['long-cut', 1, 'Sync', 'S9'],
-    ['in-force-at-once', 1, 'LearnFromVotes', 'S5-quorum'],
-    ['old-quorum', 1, 'LearnFromVotes', 'S5-quorum'],
-    ['old-incarnation-counts', 3, 'LearnFromVotes', 'S5-quorum'],
-    ['removed-votes', 1, 'LearnFromVotes', 'S5-quorum'],
-    ['unasked-voters', 54, 'ProposeFilling', 'S3-highest'],
-    ['witness-cuts-too-far', 1, 'Truncate', 'W1'],
-    ['witness-skips-too-far', 1, 'OfferSkip', 'W2-truncated'],
-    ['witness-skips-installed', 113, 'OfferSkip', 'W2-installed'],
-    ['purge-cuts-too-far', 4, 'Purge', 'W1'],
-  ];
+/** Each bug, and the action and the rule at which TLC must stop. */
+export const REJECTED_BUGS: readonly (readonly [bug: string, action: string, rule: string])[] = [
+  ['small-quorum-odd', 'LearnFromVotes', 'S5-quorum'],
+  ['small-quorum-even', 'LearnFromVotes', 'S5-quorum'],
+  ['lowest-ballot', 'ProposeFilling', 'S3-highest'],
+  ['foreign-chosen-through', 'LearnFromLeader', 'S4-same-ballot'],
+  ['reused-ballot', 'Campaign', 'S2-new-ballot'],
+  ['wiped-vote', 'LearnFromVotes', 'S5-quorum'],
+  ['double-vote', 'LearnFromVotes', 'S5-quorum'],
+  ['read-without-round', 'ServeRead', 'S7-round'],
+  ['read-before-own-slot', 'ServeRead', 'S7-promises'],
+  ['accept-below-promise', 'OnAccept', 'S2-accept'],
+  ['promise-hides-entries', 'SentPromise', 'S3'],
+  ['first-page-is-all', 'ProposeNew', 'S3-free'],
+  ['answer-before-sync', 'SentPrepare', 'S1-prepare'],
+  ['forgotten-promise', 'Recovered', 'S1'],
+  ['long-cut', 'Sync', 'S9'],
+  ['in-force-at-once', 'LearnFromVotes', 'S5-quorum'],
+  ['old-quorum', 'LearnFromVotes', 'S5-quorum'],
+  ['old-incarnation-counts', 'LearnFromVotes', 'S5-quorum'],
+  ['removed-votes', 'LearnFromVotes', 'S5-quorum'],
+  ['unasked-voters', 'ProposeFilling', 'S3-highest'],
+  ['witness-cuts-too-far', 'Truncate', 'W1'],
+  ['witness-skips-too-far', 'OfferSkip', 'W2-truncated'],
+  ['witness-skips-installed', 'OfferSkip', 'W2-installed'],
+  ['purge-cuts-too-far', 'Purge', 'W1'],
+];
 
 export function traceChecks(): Check[] {
   return [
@@ -69,20 +69,22 @@ export function seedCheck(seed: number, scenario: string | null, actions: readon
   };
 }
 
-export function bugCheck(name: string, seed: number, action: string, rule: string): Check {
+export function bugCheck(name: string, action: string, rule: string): Check {
   return {
     name: `planted bug ${name}`,
     async run() {
       const bug = PLANTED_BUGS.find((each) => each.name === name);
       if (bug === undefined) throw new Error('there is no such bug');
-      const { illegal } = await validateTrace(
-        await record(planOf(seed, bug.replicas ?? null, bug.scenario ?? null), bug),
-      );
-      if (illegal === undefined) throw new Error(`seed ${seed} has no illegal step`);
-      const report = describeIllegalStep(illegal);
-      if (illegal.step.action !== action || illegal.rule !== rule)
-        throw new Error(`expected ${action} to break ${rule}, but found ${report}`);
-      return report;
+      return new Pins('traces').expose({
+        name,
+        search: { count: 200 },
+        expected: new RegExp(`^${action} breaks ${rule}: `),
+        async run(seed) {
+          const plan = planOf(seed, bug.replicas ?? null, bug.scenario ?? null);
+          const { illegal } = await validateTrace(await record(plan, bug));
+          return illegal && `${illegal.step.action} breaks ${illegal.rule}: ${describeIllegalStep(illegal)}`;
+        },
+      });
     },
   };
 }
