@@ -22,10 +22,11 @@ test('a replica that is killed while an archiver catches up keeps the rest of it
   for (let burst = 0; burst < 3; burst += 1) await write();
   const next = 8 * SLOTS;
   await acknowledge(next);
-  await cluster.waitFor(
-    'a shorter log',
-    async () => (await cluster.status(1))?.cutThrough === next - 1 || undefined,
-  );
+  // The log is truncated in steps of SLOTS, and only behind a saved state, which further writes bring about.
+  await cluster.waitFor('a shorter log', async () => {
+    await kv.put('k', 'more');
+    return ((await cluster.status(1))?.cutThrough ?? 0) >= next - SLOTS || undefined;
+  });
   await cluster.kill(1);
   await cluster.restart(1);
   await write();
