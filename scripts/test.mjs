@@ -59,6 +59,8 @@ let bundle;
 /** Where test files keep what they build once for the whole run (test/support/shared-build.ts). */
 const sharedDirectory = mkdtempSync(path.join(tmpdir(), 'kvd-shared-'));
 process.env.KVD_TEST_SHARED = sharedDirectory;
+// A run starts the same programs thousands of times, and compiling them would take a tenth of its CPU time.
+process.env.NODE_COMPILE_CACHE = path.join(sharedDirectory, 'compile-cache');
 
 try {
   await setup();

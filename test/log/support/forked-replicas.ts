@@ -25,7 +25,9 @@ export async function forkReplicas<Result>(
   const peers = Object.fromEntries(addresses.map((address, at) => [at + 1, address]));
   const replicas = addresses.map((address, at) => {
     const own = JSON.stringify({ ...options, id: at + 1, peers, data: path.join(data, `${at + 1}`) });
-    const child = fork(path.join(root, 'test/log/support', program), [own], { execArgv });
+    // V8 counts the calls only of functions that it has compiled in this process.
+    const env = { ...process.env, NODE_DISABLE_COMPILE_CACHE: '1' };
+    const child = fork(path.join(root, 'test/log/support', program), [own], { execArgv, env });
     const exited = once(child, 'exit');
     const answer = (): Promise<unknown[]> =>
       Promise.race([
