@@ -1,5 +1,6 @@
 # TLS and tokens for the replicas of docker-compose.yml. One certificate serves all replicas of a machine. The user 1000
-# of the containers must be able to read it. Run these commands in the checkout:
+# of the containers must be able to read it: if your user ID is another, run `sudo chown 1000 tls/kvd1.key` after
+# copying the key. Run these commands in the checkout:
 #
 #   bin/kvctl cert create --dir ca --hosts kvd1 --also kvd2,kvd3,kvd4,kvd5,127.0.0.1
 #   mkdir tls
