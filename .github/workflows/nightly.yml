@@ -8,8 +8,14 @@ permissions:
   contents: read
 
 jobs:
-  all:
+  test:
     runs-on: ubuntu-latest
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - test:all -- --fail-on-skip
+          - test:search -- --minutes 180
     steps:
       - uses: actions/checkout@v5
         with:
@@ -18,6 +24,4 @@ jobs:
       - uses: ./.github/actions/setup
       - run: .ci/install-tools
       # As root, so that the tests of full disks and power cuts can mount file systems.
-      - run: sudo env "PATH=$PATH" npm run test:all -- --fail-on-skip
-      - if: ${{ !cancelled() }}
-        run: sudo env "PATH=$PATH" npm run test:search -- --minutes 180
+      - run: sudo env "PATH=$PATH" npm run ${{ matrix.command }}

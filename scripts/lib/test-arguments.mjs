@@ -57,7 +57,7 @@ export function readArguments() {
     throw new UsageError(
       '--minutes is the budget of npm run test:search. The other suites always run to their end',
     );
-  if (flags.pin) flags.grep ??= 'planted bug';
+  if (flags.pin) flags.grep ??= 'planted bug|pinned seed';
   return { flags, names };
 }
 

@@ -124,7 +124,11 @@ test('results of queries that are asked and read all at once', async (t) => {
 test('HTTP responses that nobody reads', async (t) => {
   const replica = await startReplica(t);
   times(170, () => replica.socket(sizedQuery(LARGE).repeat(8)));
-  await replica.until('transfer_bytes', '"out"', isNearlyFull);
+  // The replica closes connections that have stalled, so others follow them.
+  await until(async () => {
+    times(2, () => replica.socket(sizedQuery(LARGE).repeat(8)));
+    return isNearlyFull(await replica.metric('transfer_bytes', '"out"'));
+  }, 'a full budget');
   await replica.verify();
 });
 
@@ -223,7 +227,7 @@ test('connections, pipelined requests and sessions', async (t) => {
   t.equal(sessions, 9_999);
   for (let round = 0; round < 10 * TIMES; round += 1)
     await Promise.all(times(100, () => ended(replica.socket(sizedQuery(1)))));
-  t.equal(await replica.metric('connections'), 1_000);
+  await replica.until('connections', '', (count) => count === 1_000);
   await replica.verify();
 });
 

@@ -4,7 +4,7 @@ import { KvdError } from '@kvd/client';
 import type { QueryContext } from '@kvd/log-library';
 import { test } from 'tap';
 import { until } from '../support/kvd-process.js';
-import { ClientLogs, metricOf, post } from './support/client-logs.js';
+import { ClientLogs, metricOf, PATIENT, post } from './support/client-logs.js';
 import { rawClient } from './support/raw-client.js';
 
 test('only true admits a command', async (t) => {
@@ -79,6 +79,7 @@ test('a query ends at its timeout, or when its caller has gone', async (t) => {
     return new Promise(() => undefined);
   };
   const log = await logs.openOne({ clients: { check: () => true, queries: { wait } } });
+  await log.read(() => undefined, PATIENT);
   const begun = async (count: number): Promise<AbortSignal> => {
     await until(() => signals.length === count, 'the query');
     return signals[count - 1] as AbortSignal;

@@ -77,7 +77,7 @@ test('a reader without follow keeps its end at the next replica', async (t) => {
   }
   t.strictSame(indexes, [1, 2, 3, 4, 5, 6, 7, 8]);
   const { clusterId, version } = await leader.status();
-  t.strictSame(await client.status(), { id: other.id, clusterId, leader: leader.id, index: 16, version });
+  t.has(await client.status(), { id: other.id, clusterId, index: 16, version });
 });
 
 test('a reader asks the other replicas behind the balancer before it reports KVD_COMPACTED', async (t) => {

@@ -1,6 +1,6 @@
 /** A state that is known to be wrong never serves, whatever a restart has lost or changed. */
 import { once } from 'node:events';
-import { cpSync, rmSync } from 'node:fs';
+import { cpSync, globSync, rmSync } from 'node:fs';
 import { type ApplyContext, openLog, recoverLog, Rejection } from '@kvd/log-library';
 import { test } from 'tap';
 import { filesOf } from './support/closed-logs.js';
@@ -104,11 +104,11 @@ test('two databases that differ go on waiting for the third after a power failur
 const CHANGED = { code: 'KVD_MACHINE_FAILED', index: 1, message: /another hash\(\).*new version/ };
 
 test('changed rules without a new version stop every replica, and the original ones still start', async (t) => {
-  const { open, openThree, closeAll } = await logCluster(t, 3);
+  const { open, openThree, closeAll, dataOf } = await logCluster(t, 3);
   const logs = await openThree(() => new HashedAccount());
   await logs[0].transferLeadership(1, PATIENT);
   await logs[1].submit(500, PATIENT);
-  await logs[2].read(() => undefined, PATIENT);
+  await until(() => [1, 2, 3].every((id) => globSync('**/agreed-hash', { cwd: dataOf(id) }).length > 0));
   for (const log of logs.toReversed()) await log.close();
   await closeAll();
   for (const id of [1, 2, 3]) await t.rejects(open(new HashedAccount({ fee: 10 }), id), CHANGED);

@@ -133,7 +133,8 @@ t.test('the report survives killed processes, a migration and an undone command'
       orders.sort((a, b) => a.index - b.index),
       firstWithFee,
     );
-    await until(() => reported().length >= expected.length, title);
+    // After an undo, the report is longer than the model until it has been rebuilt.
+    await until(() => reported().length === expected.length, title);
     t.strictSame(reported(), expected, title);
   };
 

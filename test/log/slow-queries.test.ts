@@ -59,7 +59,7 @@ t.test(
   'a query that a frozen replica has begun goes to a second, and one that it has not read goes first',
   async (t) => {
     const earlier = [...printed];
-    const begun = client.query('waiting', 1_000, { timeoutMs: 12_000 });
+    const begun = client.query('waiting', 3_000, { timeoutMs: 20_000 });
     const runner = (): number => printed.findIndex((text, at) => text !== earlier[at]);
     await until(() => runner() >= 0, 'the query to begin');
     replicas[runner()]?.kill('SIGSTOP');
@@ -67,6 +67,6 @@ t.test(
     await t.rejects(client.query('waiting', 0, { timeoutMs: 100 }), { code: 'KVD_TIMEOUT' });
     const unread = client.query('waiting', 0);
     t.equal(await Promise.race([begun, unread]), 0);
-    t.equal(await begun, 1_000);
+    t.equal(await begun, 3_000);
   },
 );

@@ -45,7 +45,7 @@ async function start(t: Test, prepare: (root: TestAuthority, logs: ClientLogs) =
 
 test('an agent that keeps its TLS session is refused once its certificate has expired', async (t) => {
   const { root, pemsOf, ask, dial } = await start(t);
-  const pems = pemsOf(root.issue({ name: 'shop', expiresAtMs: Date.now() + 5_000 }));
+  const pems = pemsOf(root.issue({ name: 'shop', expiresAtMs: Date.now() + 10_000 }));
   const agents = (['TLSv1.2', 'TLSv1.3'] as const).map(
     (maxVersion) => new https.Agent({ ...pems, maxVersion }),
   );

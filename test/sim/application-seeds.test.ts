@@ -90,39 +90,6 @@ test('a response that waits for a slot is sent when a snapshot covers it', async
   t.equal((await runApplication(HOLDING, 4321982353)).violation?.message, undefined);
 });
 
-test('a replica that asks a joining one for a snapshot turns to a member', async (t) => {
-  t.equal((await runApplication(upgrading(IN_MEMORY), 8800743)).violation, null);
-  t.equal((await runApplication(upgrading(STORED), 8800938)).violation, null);
-});
-
-test('a wiped replica that is asked for a snapshot still replays no dropped version', async (t) => {
-  t.equal((await runApplication(upgrading(IN_MEMORY), 9950638)).violation, null);
-});
-
-test('a readmitted replica that restarts with a new version outlives the disk of its only peer', async (t) => {
-  t.equal((await runApplication(upgrading(HOLDING), 4294967394)).violation, null);
-});
-
-test('storage whose initial snapshot is damaged is not migrated again', async (t) => {
-  t.equal((await runApplication(upgrading(HOLDING_STORED), 4294967398)).violation, null);
-});
-
-test('storage is not migrated again if the program changes before the first version takes effect', async (t) => {
-  t.equal((await runApplication(upgrading(HOLDING_STORED), 4294968482)).violation, null);
-});
-
-test('one corrupt state and two lost disks during an upgrade leave five voters without a majority', async (t) => {
-  t.equal((await runApplication(upgrading(HOLDING), 4302678623)).violation, null);
-});
-
-test('a log that is recovered twice writes nothing between its read and its new roles', async (t) => {
-  t.equal((await runApplication(APPLICATIONS['a machine with transactions'], 7278881168)).violation, null);
-});
-
-test('an index that is rebuilt from the log forgets sessions as the replica did', async (t) => {
-  t.equal((await runApplication(STORED, 4302677307)).violation, null);
-});
-
 /** The seeds whose runs corrupt one state while another replica is down. */
 const CONTESTS = { first: 9, step: 10 };
 

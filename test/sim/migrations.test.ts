@@ -11,7 +11,7 @@ import {
   type StatePosition,
   writeRecords,
 } from '@kvd/machine';
-import { type Application, overrideProperty, runApplication, wrap } from '@kvd/sim';
+import { type Application, EXTENDED_SEEDS_FROM, overrideProperty, runApplication, wrap } from '@kvd/sim';
 import { simulate } from '@kvd/sim/simulate';
 import { test } from 'tap';
 import { testRuns } from '../support/random.js';
@@ -20,6 +20,8 @@ import { describeViolation, testPinnedBug } from '../support/pinned-bug.js';
 import { firstSeed } from './support/first-seed.js';
 import { type Chunks, type Deposit, deposit, HoldingLedger, Ledger } from './support/ledger.js';
 
+/** For the mistakes that simulate() must find. Not every fresh seed would show them. */
+const FIXED_SEED = EXTENDED_SEEDS_FROM + 1;
 const SEEDS = testRuns(scaled(5, 40));
 /** A run with several deployments takes as many times as long. */
 const SERIES_SEEDS = testRuns(scaled(2, 20));
@@ -80,7 +82,7 @@ class Cents implements Machine<number> {
   }
 }
 
-function deploy(changes: Partial<Cents> & ThisType<Cents>, seeds = 10) {
+function deploy(changes: Partial<Cents> & ThisType<Cents>, seeds = 10, seed = FIXED_SEED) {
   return simulate({
     previous: () => new Dollars(),
     machine: () => Object.assign(new Cents(), changes),
@@ -89,7 +91,7 @@ function deploy(changes: Partial<Cents> & ThisType<Cents>, seeds = 10) {
       const { count, cents } = state as InCents;
       assert.equal(Object.values(cents).filter((each) => each >= 100).length, count, 'orders are missing');
     },
-    seed: firstSeed(),
+    seed,
     seeds,
   });
 }
@@ -104,6 +106,7 @@ test('a correct migration passes, and meets a state in every run', async (t) => 
       },
     },
     SEEDS,
+    firstSeed(),
   );
   t.ok(restores > 0 && indexes.size > 1 && !indexes.has(0));
 });
@@ -188,7 +191,7 @@ test('a list of programs is deployed in order, also if a later one drops old rul
 });
 
 test('the mistakes of a later deployment are found at the first seed', async (t) => {
-  const options = { previous: [multiplier(1), multiplier(2)], command: order, seed: firstSeed() };
+  const options = { previous: [multiplier(1), multiplier(2)], command: order, seed: FIXED_SEED };
   await t.rejects(
     simulate({ ...options, machine: multiplier(3, 2, [3]) }),
     /machine\(\) may have to repeat .* previous\[1\]\(\) .* lacks migrations\[2\]/,

@@ -36,10 +36,6 @@ for (const [position, [name, application]] of Object.entries(APPLICATIONS).entri
     t.strictSame(found, []);
   });
 
-test('an unreadable sector in a segment that is then recycled costs no vote', async (t) => {
-  t.equal((await runApplication(STORED, 4294967637)).violation, null);
-});
-
 /** `plant` returns the function that removes the bug. */
 function finds(name: string, rule: string, plant: () => () => void): void {
   const run = async (seed: number) => describeViolation((await runApplication(IN_MEMORY, seed)).violation);

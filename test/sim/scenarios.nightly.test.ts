@@ -1,6 +1,7 @@
-/** Runs every scenario with three seeds. */
+/** Runs every scenario with three seeds, and checks that the simulator reaches the situations that it is meant to. */
 import { planOf, SCENARIOS, simulate } from '@kvd/sim';
 import { test } from 'tap';
+import { testPinnedSituation } from '../support/pinned-bug.js';
 
 const SEEDS = 3;
 
@@ -18,14 +19,27 @@ for (const { name, title } of SCENARIOS) {
   });
 }
 
-test('sessions expire in the scenario expired-session', async (t) => {
-  let expired = 0;
-  for (let seed = 1; seed <= 20 && expired === 0; seed++) {
-    const { trace } = await simulate(planOf(seed, 3, 'expired-session'), { trace: true });
-    expired += trace.filter((line) => line.includes('KVD_SESSION_EXPIRED')).length;
-  }
-  t.ok(expired > 0, `${expired} answers said so`);
-});
+/** Tests that each situation occurs in the trace of its pinned seed. `planFor` returns null for a seed that cannot have them. */
+function testSituations(
+  situations: Readonly<Record<string, RegExp>>,
+  planFor: (seed: number) => ReturnType<typeof planOf> | null,
+  first = 1,
+): void {
+  const linesOfSeeds = new Map<number, string>();
+  const run = async (seed: number): Promise<string | undefined> => {
+    const plan = planFor(seed);
+    if (plan === null || linesOfSeeds.has(seed)) return linesOfSeeds.get(seed);
+    const { trace } = await simulate(plan, { trace: true });
+    const lines = Object.values(situations).flatMap(
+      (pattern) => trace.find((line) => pattern.test(line)) ?? [],
+    );
+    return linesOfSeeds.set(seed, lines.join('\n')).get(seed);
+  };
+  for (const [name, expected] of Object.entries(situations))
+    testPinnedSituation('situations', { name, search: { first, count: 600 }, expected, run });
+}
+
+testSituations({ 'a session expires': /KVD_SESSION_EXPIRED/ }, (seed) => planOf(seed, 3, 'expired-session'));
 
 /** Situations that the scenario data-model must reach, each with a line of the trace that shows it. */
 const REACHED: Readonly<Record<string, RegExp>> = {
@@ -43,16 +57,15 @@ const REACHED: Readonly<Record<string, RegExp>> = {
   'a late duplicate is fenced off': /KVD_FENCED/,
 };
 
-test('long promises are sent in pages', async (t) => {
-  let paged = 0;
-  for (let seed = 1; seed <= 100 && paged === 0; seed++) {
+testSituations(REACHED, (seed) => planOf(seed, 3, 'data-model'));
+
+testSituations(
+  { 'a long promise is sent in pages': / receives from .*promise .*more after slot/ },
+  (seed) => {
     const plan = planOf(seed, null, null);
-    if (plan.promiseEntries > 8) continue;
-    const { trace } = await simulate(plan, { trace: true });
-    paged += trace.filter((line) => / receives from .*promise .*more after slot/.test(line)).length;
-  }
-  t.ok(paged > 0, `${paged} promises had more than one page`);
-});
+    return plan.promiseEntries <= 8 ? plan : null;
+  },
+);
 
 /** Membership changes that must occur, each with the trace line that shows it. */
 const CHANGED: Readonly<Record<string, RegExp>> = {
@@ -70,29 +83,11 @@ const CHANGED: Readonly<Record<string, RegExp>> = {
   'the operator readmits a replica': /operator .*requests .*readmit/,
 };
 
-/** Seeds that currently cover most changes. If their plans change, the test continues with other seeds. */
-const CHANGEFUL = [602, 607, 613, 616, 619, 648, 950];
-
-test('seeds with spare machines cover every kind of membership change', async (t) => {
-  const missing = new Set(Object.keys(CHANGED));
-  const others = Array.from({ length: 600 }, (_, i) => 601 + i);
-  for (const seed of [...CHANGEFUL, ...others]) {
-    if (missing.size === 0) break;
+testSituations(
+  CHANGED,
+  (seed) => {
     const plan = planOf(seed, null, null);
-    if (plan.spares === 0) continue;
-    const { trace } = await simulate(plan, { trace: true });
-    for (const what of missing)
-      if (trace.some((line) => (CHANGED[what] as RegExp).test(line))) missing.delete(what);
-  }
-  t.strictSame([...missing], []);
-});
-
-test('the scenario data-model reaches every situation of the data model', async (t) => {
-  const missing = new Set(Object.keys(REACHED));
-  for (let seed = 1; seed <= 20 && missing.size > 0; seed++) {
-    const { trace } = await simulate(planOf(seed, 3, 'data-model'), { trace: true });
-    for (const what of missing)
-      if (trace.some((line) => (REACHED[what] as RegExp).test(line))) missing.delete(what);
-  }
-  t.strictSame([...missing], []);
-});
+    return plan.spares > 0 ? plan : null;
+  },
+  601,
+);

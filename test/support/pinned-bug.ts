@@ -13,6 +13,13 @@ export function testPinnedBug(pins: string, bug: PinnedBug, plant?: () => () => 
   });
 }
 
+/** The same for a rare situation that the simulator must reach. `run` resolves with the lines of the trace that show it. */
+export function testPinnedSituation(pins: string, situation: PinnedBug): void {
+  void test(`a pinned seed reaches a situation: ${situation.name}`, async (t) => {
+    t.ok(await new Pins(pins).expose(situation));
+  });
+}
+
 export function describeViolation(
   violation: { readonly rule: string; readonly message: string } | null | undefined,
 ): string | undefined {

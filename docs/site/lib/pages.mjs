@@ -17,6 +17,7 @@ const LANGUAGES = {
   '.js': 'js',
   '.json': 'json',
   '.mjs': 'js',
+  '.mts': 'ts',
   '.py': 'python',
   '.service': 'ini',
   '.sh': 'sh',

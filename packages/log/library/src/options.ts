@@ -36,7 +36,7 @@ export interface OpenLogOptions<Command = unknown, Result = unknown, Event = unk
   /** HOST:PORT at which peers reach this replica. Default: its own address in `peers`, or else `listen`. */
   readonly advertise?: string | undefined;
   /**
-   * Whether the port also serves `/healthz`, `/readyz`, `/metrics`, and the commands `kvctl status`, `kvctl member` and
+   * Whether the port also serves `/livez`, `/readyz`, `/metrics`, and the commands `kvctl status`, `kvctl member` and
    * `kvctl snapshot save`. With TLS, those commands need a certificate that would be accepted from a replica. Without TLS,
    * they are open to loopback, and with `insecure` to anyone. It needs a port. Default: false.
    */

@@ -42,7 +42,7 @@ export class Pins {
     if (this.mayUpdate) return this.pinAgain(bug);
     const problem =
       pin === undefined ? 'has no pin' : `has a stale pin: seed ${pin} gives ${violation ?? 'no violation'}`;
-    throw new Error(`the planted bug ${problem}. Run npm run test:pin, and commit test/pins`);
+    throw new Error(`"${bug.name}" ${problem}. Run npm run test:pin, and commit test/pins`);
   }
 
   private async pinAgain(bug: PinnedBug): Promise<string> {
