@@ -159,9 +159,9 @@ t.test('the log benchmarks report rates, memory and disk space', async (t) => {
   t.match(peers.stdout, 'hashicorp/raft and Dragonboat are skipped');
   for (const name of ['kvd/log', 'the floor'])
     t.match(peers.stdout, new RegExp(`^\\| ${name}( \\| [1-9][\\d,.]*){5} \\| [\\d,.]+ \\|$`, 'm'));
-  const loads = await run(t, ['log-loads', '--rounds', '2', '--seconds', '0.1'], directory);
+  const loads = await run(t, ['log-loads', '--rounds', '1', '--seconds', '0.1'], directory);
   t.equal(loads.code, 0, loads.stderr);
-  t.match(loads.stdout, /^\| the same at a follower \| [\d,.]+ \([\d,.]+ to [\d,.]+\) \|$/m);
+  t.match(loads.stdout, /^\| the same at a follower( \| [1-9][\d,.]*){2} \| {2}\|$/m);
   const growth = await run(t, ['log-growth', '--commands', '1000'], directory);
   t.equal(growth.code, 0, growth.stderr);
   t.match(growth.stdout, /^(\| [\d,.]+ ){4}\|$/m);
