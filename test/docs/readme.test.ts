@@ -1,7 +1,7 @@
 /**
  * Runs the commands of README.md as written, in a copy of this repository, so that they do not interfere with another
  * cluster. Two things differ: the ports, and the timeout of kvctl, which is longer to allow for a busy machine.
- * package.test.ts runs the README's example program.
+ * package.nightly.test.ts runs the README's example program.
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,7 +1,7 @@
 /**
  * Runs the shell commands of docs/guide/TUTORIAL.md, which start a local cluster of their own and kill its replicas. Three
  * things differ from the page: the ports, the cluster's directory, and the timeout of kvctl, which is longer to allow
- * for a busy machine. manual.nightly.test.ts and package.test.ts run the tutorial's program.
+ * for a busy machine. manual.nightly.test.ts and package.nightly.test.ts run the tutorial's program.
  */
 import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';

@@ -10,6 +10,7 @@ import { Archiver, contentOf, restored } from '../backup/support/archiver.js';
 import { kvdBin, runProgram, startCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
 import { type Release, RELEASES, releasedClient, releasedProgram } from '../support/released.js';
+import { IS_FULL_RUN } from '../support/scale.js';
 
 const CLUSTER_VERSIONS: Readonly<Record<Release, number>> = {
   '0.1.0': 0,
@@ -104,7 +105,10 @@ async function assertWhole(t: Test, kv: KvdClient, stored: Stored): Promise<void
   if (supports(stored.version, 'journals')) await assertJobsFinish(t, kv, stored);
 }
 
-for (const release of Object.keys(RELEASES) as Release[])
+/** Each release has to be built first. So CI takes the oldest, and those that other tests build anyway. */
+const IN_CI: readonly Release[] = ['0.1.0', '0.4.0', '0.7.0', '0.9.0', '0.11.0'];
+
+for (const release of IS_FULL_RUN ? (Object.keys(RELEASES) as Release[]) : IN_CI)
   test(`the data of ${release}`, { timeout: 300_000 }, async (t) => {
     const version = CLUSTER_VERSIONS[release];
     const released = releasedProgram(release);

@@ -1,5 +1,5 @@
 /** Tests that the simulator of the store finds a planted bug with its pinned seed. */
-import { type Bug, requireCalls, runWithBug } from '@kvd/sim';
+import { type Bug, EXTENDED_SEEDS_FROM, requireCalls, runWithBug } from '@kvd/sim';
 import { test } from 'tap';
 import { Pins } from '../../../packages/verify/sim/src/bugs/pins.js';
 import { describeViolation } from '../../support/pinned-bug.js';
@@ -10,7 +10,7 @@ export function testStoreBug(pins: string, bug: Bug): void {
     const finding = await requireCalls(bug, () =>
       new Pins(pins).expose({
         name: bug.name,
-        search: { count: 2_000 },
+        search: { count: 2_000, first: bug.needsExtendedSeed ? EXTENDED_SEEDS_FROM : 1 },
         // An invariant checker must find the bug. A crash of the planted code does not count.
         expected: /^(?!exception:)/,
         run: async (seed) => describeViolation(await runWithBug(bug, seed)),

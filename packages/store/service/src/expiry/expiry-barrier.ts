@@ -35,7 +35,7 @@ export class ExpiryBarrier {
   /** For each client, the times of its stale scans, by the page that each will request next. */
   private readonly staleScans = new WeakMap<ReplySink, Map<string, number>>();
 
-  constructor(readonly deps: ExpiryBarrierDependencies) {}
+  constructor(private readonly deps: ExpiryBarrierDependencies) {}
 
   get hasWaitingReads(): boolean {
     return this.waiting.length > 0;

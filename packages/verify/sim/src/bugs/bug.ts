@@ -14,6 +14,8 @@ export interface Bug extends ReplicaOverrides {
   readonly replicas?: number;
   /** The scenario that exposes the bug. If absent, any seed may expose it. */
   readonly scenario?: string;
+  /** Only the seeds from EXTENDED_SEEDS_FROM on have the features that expose it. */
+  readonly needsExtendedSeed?: boolean;
 }
 
 /**

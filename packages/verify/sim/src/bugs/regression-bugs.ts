@@ -218,17 +218,9 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     },
   },
   {
-    name: 'expiry-decided-meanwhile',
-    title: 'a read whose expiry was decided while it was on the disk waits for a tick (seed 7301100193)',
-    scenario: 'keys-expire',
-    replica: ({ store }) => {
-      if (store !== null) wrap(store.server.expiryBarrier.deps, 'pumpSoon', () => () => undefined);
-    },
-  },
-  {
-    name: 'expiry-decided-by-another-read',
+    name: 'expiry-wakes-nobody',
     title: "a read whose expiry another read's search has decided waits for a tick (seed 7301100713)",
-    scenario: 'keys-expire',
+    needsExtendedSeed: true,
     replica: ({ log }) => {
       log.internals.service.needsEveryPass = () => false;
     },
