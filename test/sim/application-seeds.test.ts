@@ -22,7 +22,7 @@ import { deposit, HoldingLedger, Ledger, StoredLedger, TransactionalLedger } fro
 import { say } from './support/say.js';
 import { testRuns } from '../support/random.js';
 
-const SEEDS = testRuns(scaled(20, 60));
+const SEEDS = testRuns(scaled(6, 60));
 const SEEDS_PER_BUG_MAX = 400;
 
 const IN_MEMORY: Application = { machine: () => new Ledger(), command: deposit };

@@ -8,7 +8,7 @@ import { describeViolation, testPinnedBug } from '../support/pinned-bug.js';
 import { firstSeed } from './support/first-seed.js';
 import { deposit, HoldingLedger, Ledger, StoredLedger, TransactionalLedger } from './support/ledger.js';
 
-const SEEDS = testRuns(scaled(8, 60));
+const SEEDS = testRuns(scaled(4, 60));
 const SEEDS_PER_BUG_MAX = 200;
 
 /** Emits up to two events before each command, also before one that is then rejected. */

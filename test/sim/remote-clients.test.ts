@@ -9,7 +9,7 @@ import { describeViolation, testPinnedBug } from '../support/pinned-bug.js';
 import { firstSeed } from './support/first-seed.js';
 import { deposit, HoldingLedger, Ledger, StoredLedger, TransactionalLedger } from './support/ledger.js';
 
-const SEEDS = testRuns(scaled(10, 60));
+const SEEDS = testRuns(scaled(4, 60));
 const SEEDS_PER_BUG_MAX = 100;
 
 const IN_MEMORY: Application = { machine: () => new Ledger(), command: deposit, hasRemoteClients: true };

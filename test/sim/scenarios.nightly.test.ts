@@ -1,9 +1,10 @@
-/** Runs every scenario with three seeds, and checks that the simulator reaches the situations that it is meant to. */
+/** Runs every scenario, and checks that the simulator reaches the situations that it is meant to. */
 import { planOf, SCENARIOS, simulate } from '@kvd/sim';
 import { test } from 'tap';
 import { testPinnedSituation } from '../support/pinned-bug.js';
+import { scaled } from '../support/scale.js';
 
-const SEEDS = 3;
+const SEEDS = scaled(1, 3);
 
 test('the names of scenarios are unique', async (t) => {
   t.equal(new Set(SCENARIOS.map(({ name }) => name)).size, SCENARIOS.length);

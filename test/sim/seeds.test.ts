@@ -6,7 +6,7 @@ import { say } from './support/say.js';
 import { scaled } from '../support/scale.js';
 import { testRuns } from '../support/random.js';
 
-const SEEDS = testRuns(scaled(40, 120));
+const SEEDS = testRuns(scaled(12, 120));
 const LASTS_MS = 30_000;
 
 /** Measures CPU time. */

@@ -16,7 +16,7 @@
  * The keys after the prefix are `LEASE` for capacity 1, `LEASE-3` for capacity 3, and both `LEASE` and `LEASE-shared`
  * for a shared contender. Clients of the previous release share these queues, so the form of the keys must not change.
  *
- * The tests that catch a violation: wait-queue.test.ts for the rule, including old clients, and ownership.test.ts with
+ * The tests that catch a violation: wait-queue.test.ts for the rule, including old clients, and ownership.nightly.test.ts with
  * processes that are killed and paused.
  */
 import type { Entry } from '../entry.js';

@@ -5,7 +5,7 @@
  * 1. Add its row to a table in ../commands, or add a new table here. Import slow-loading modules only when the command
  *   runs.
  * 2. Run `npm run docs:reference`, which adds it to docs/reference/COMMANDS.md.
- * 3. Add rows for its options to test/options.ci.test.ts, which fails without them.
+ * 3. Add rows for its options to test/options.nightly.test.ts, which fails without them.
  */
 import { ARCHIVE_COMMANDS } from '../commands/archive.js';
 import { AUTH_COMMANDS } from '../commands/auth.js';
